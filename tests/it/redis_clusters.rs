@@ -2,13 +2,16 @@
 
 mod closing;
 mod figures;
+mod keeping_keys;
 mod logins;
 mod moves;
 mod recovery;
+mod repairs;
 mod replacing;
 mod resharding;
 mod seeing;
 mod servers;
+mod settings;
 mod shapes;
 mod slot_deaths;
 mod slot_figures;

@@ -6,8 +6,9 @@ use clap::{Args, Subcommand};
 
 use crate::nodes::{MutationArgs, NodesArgs, OperatorArgs, QueryArgs, invocation_with_nodes, nodes, operator};
 use crate::tools::changes::{
-    self, ChangesAction, ChangesOutput, CloseOptions, ClusterTakeoverOptions, DrainOptions, DrainedHosts, MoveOptions,
-    PromoteOptions, ReplaceOptions, ReshardOptions, SwitchOptions, TakeoverOptions, parse_duration_arg,
+    self, AbandonOptions, ChangesAction, ChangesOutput, CloseOptions, ClusterTakeoverOptions, DrainOptions,
+    DrainedHosts, ForgetNodeOptions, MoveOptions, PromoteOptions, ReleaseOptions, ReplaceOptions, ReshardOptions,
+    SwitchOptions, TakeoverOptions, parse_duration_arg,
 };
 use crate::tools::fleet_file::{self, ApplyOptions, PlanOptions};
 use crate::tools::status::{self, StatusOptions, StatusView};
@@ -169,7 +170,7 @@ pub(super) fn read_region(line: RegionArgs, variables: EnvVars) -> Result<Invoca
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RedisClusterSubcommand {
-    /// Make a replica the primary of its shard; no write is lost
+    /// Make a replica the primary of its shard: without losing a write, or in place of a dead primary
     Promote(Box<MutationArgs<PromoteOptions>>),
     /// Let a spare take the place of a node
     Replace(Box<MutationArgs<ReplaceOptions>>),
@@ -179,6 +180,12 @@ pub(super) enum RedisClusterSubcommand {
     Close(Box<MutationArgs<CloseOptions>>),
     /// Move slots until no shard has 10 % more than the others
     Reshard(Box<MutationArgs<ReshardOptions>>),
+    /// Give up the keys of a shard that has lost all its nodes, and serve its slots again
+    Abandon(Box<MutationArgs<AbandonOptions>>),
+    /// Remove a dead node, or all dead nodes without slots
+    Forget(Box<MutationArgs<ForgetNodeOptions>>),
+    /// Stop using a former node as a spare
+    Release(Box<MutationArgs<ReleaseOptions>>),
 }
 
 pub(super) fn read_redis_cluster(verb: RedisClusterSubcommand, variables: EnvVars) -> Result<Invocation, UsageError> {
@@ -188,5 +195,8 @@ pub(super) fn read_redis_cluster(verb: RedisClusterSubcommand, variables: EnvVar
         RedisClusterSubcommand::Takeover(line) => line.read(variables, changes::recover),
         RedisClusterSubcommand::Close(line) => line.read(variables, changes::close),
         RedisClusterSubcommand::Reshard(line) => line.read(variables, changes::reshard),
+        RedisClusterSubcommand::Abandon(line) => line.read(variables, changes::abandon),
+        RedisClusterSubcommand::Forget(line) => line.read(variables, changes::forget_node),
+        RedisClusterSubcommand::Release(line) => line.read(variables, changes::release),
     }
 }

@@ -24,7 +24,8 @@ mod watchers;
 mod write_refusals;
 
 pub use cluster_replies::{
-    ClusterNodesError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+    CLUSTER_SETTING_PATTERNS, ClusterNodesError, connection_ages, parse_cluster_info, parse_cluster_nodes,
+    parse_cluster_settings,
 };
 pub(crate) use failure_detector::REMOTE_MS;
 pub use failure_detector::{DetectorRules, DownCause, FailureDetector, InfoChanges, PingReply, ProbeLevel};

@@ -47,6 +47,7 @@ mod state;
 
 pub use blockers::{FailoverBlocker, failover_blocker};
 pub use candidates::eligibility::Ineligible;
+pub use candidates::joining::{DataSafety, IncomingData, InstanceCapacity, capacity_blockers, weaker_settings};
 pub use candidates::leading::blocker_after_catch_up;
 pub use candidates::local_candidates::{eligible_replicas, needs_candidate};
 pub use candidates::promotion_risk::{PromotionRisk, promotion_risk};
@@ -54,7 +55,8 @@ pub use candidates::release::{needs_upgrade, rdb_incompatibility, stranded_repli
 pub use candidates::selection::{Selection, SelectionPurpose, has_candidate, promotion_blocker, select};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{FailoverStage, Instant};
-pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys};
+pub use data::estimate::restarted_with_less;
+pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys, missing_keys_by_history};
 pub use diverged_writes::{DivergedWrites, ReplicaSurplus, diverged_writes, effective_fork, surplus_of_replica};
 pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;

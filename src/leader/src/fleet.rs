@@ -47,7 +47,7 @@ pub use known::KnownFleet;
 pub use plan::{FleetPlan, FleetPlanInput, FleetPlanLine, FleetRefusal, KeptDrift, PendingInstanceChange, plan};
 pub use present::current_fleet;
 pub use redis::{InstancePlanInfo, settings_to_query};
-pub use redis_clusters::{SeedDiscovery, seeds_to_query};
+pub use redis_clusters::{SeedDiscovery, cluster_nodes_to_query, seeds_to_query};
 pub use refusal_code::RefusalCode;
 pub use request::{ALLOW_REVERT, BESIDE_SENTINELS, Fleet, FleetGroup, FleetRequest, ONLY_SETTINGS};
 pub use sentinels::{

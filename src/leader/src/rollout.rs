@@ -5,7 +5,7 @@
 //!                                                -> SettingsReport -> operators
 //! ```
 //!
-//! One canary group goes first, then the others, a bounded number at a time. A rollout stops at the
+//! A shard of a Redis Cluster counts as a group, and so do its spares. One canary group goes first, then the others, a bounded number at a time. A rollout stops at the
 //! first instance that refuses the change or is unhealthy after it. Later drift is reported, and
 //! only a new rollout corrects it.
 //!
@@ -17,17 +17,19 @@ mod fleet_config;
 mod instance;
 mod permit;
 mod report;
+mod target;
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::Group;
 use cfgserver_state::State;
-pub use engine::{RolloutEngine, RolloutStep, RolloutView, SettingsUpdateResult, instances, is_selected, may_change};
+pub use engine::{RolloutEngine, RolloutStep, RolloutView, SettingsUpdateResult, may_change};
 pub use fleet_config::{ConfigSurvey, FleetConfig, SettingRow, SurveyedInstance, ValueRow};
 pub use instance::{ObservedSettings, SettingMismatch, SettingsCache, queried_settings};
 pub use permit::{RolloutPermit, is_paused, permit_for_group};
 pub use report::{SettingDifference, SettingsReport, SkippedInstances};
 use serde::{Deserialize, Serialize};
+pub use target::{RolloutTarget, instances, is_selected};
 
 /// The desired Redis settings of a group's instances, by name.
 pub type DesiredSettings = BTreeMap<String, String>;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Address, ClusterNodeId, DurationMs, InstanceInfo, Instant, Slots};
+use super::{Address, ClusterNodeId, DurationMs, HostPort, InstanceInfo, Instant, Slots, WriteRefusal};
 
 /// Everything read from one Redis Cluster node in one poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +19,32 @@ pub struct ClusterNodeReport {
     pub is_migrating: bool,
     /// The node's atomic slot migrations, including finished ones, newest first.
     pub migrations: Vec<AtomicMigration>,
+    /// The highest database that has keys.
+    pub last_database: Option<u32>,
+    /// Why the node rejects writes, if it is a primary.
+    pub write_refusals: Vec<WriteRefusal>,
+}
+
+impl ClusterNodeReport {
+    /// Whether this replica connects to `primary`, which cfgserver reaches at `address`. It may use
+    /// an announced host name, and the port with or without TLS.
+    pub fn replicates_from(&self, address: Address, primary: &Self) -> bool {
+        let info = &self.instance_info;
+        let name = primary.view.own.name.as_ref().map(|name| name.host.as_str());
+        let is_host = info.primary.is_some_and(|its| its.ip == address.ip) || name == Some(&info.primary_host);
+        let ports = [Some(address.port), primary.settings.port, primary.settings.tls_port];
+        is_host && ports.contains(&Some(info.primary_port))
+    }
+
+    /// Returns the port of `target` to which this node's `MIGRATE` must connect: it uses TLS exactly
+    /// if the cluster bus does. `None` if that is the port which cfgserver uses, by TLS or not.
+    pub fn migration_port(&self, target: &Self, uses_tls: bool) -> Option<u16> {
+        match self.settings.tls_cluster? {
+            true if !uses_tls => target.settings.tls_port,
+            false if uses_tls => target.settings.port,
+            _ => None,
+        }
+    }
 }
 
 /// An atomic slot migration, as reported by one of its two nodes.
@@ -75,6 +101,9 @@ pub struct ClusterView {
 pub struct NodeLine {
     /// `None` for a node without a known IP address.
     pub address: Option<Address>,
+    /// The host name that the node announces in place of an IP address. Once it is resolved,
+    /// `address` has the result.
+    pub name: Option<HostPort>,
     pub bus_port: Option<u16>,
     /// The node that this one replicates from.
     pub primary: Option<ClusterNodeId>,
@@ -109,6 +138,17 @@ pub struct ClusterSettings {
     pub require_full_coverage: Option<bool>,
     /// `cluster-replica-no-failover`
     pub replica_no_failover: Option<bool>,
+    /// `cluster-databases`
+    pub databases: Option<u32>,
+    /// `min-replicas-to-write`; 0 if it is switched off or unknown.
+    pub min_replicas_to_write: u64,
+    /// Whether `save` is set.
+    pub has_save_points: Option<bool>,
+    /// `tls-cluster`
+    pub tls_cluster: Option<bool>,
+    /// `port` and `tls-port`, unless they are 0.
+    pub port: Option<u16>,
+    pub tls_port: Option<u16>,
 }
 
 impl ClusterView {

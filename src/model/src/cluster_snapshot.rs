@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{
-    Address, ClusterNodeId, ClusterNodeReport, DurationMs, InstanceInfo, Instant, NotableSlots, Role, ShardNumber,
-    Slots,
+    Address, ClusterNodeId, ClusterNodeReport, DurationMs, FailureFlag, InstanceInfo, Instant, NodeLine, NotableSlots,
+    Role, RunId, ShardNumber, Slots, StreamHistory,
 };
 
 /// The observed topology and health of a Redis Cluster at one moment.
@@ -35,6 +35,13 @@ pub struct RedisClusterSnapshot {
     pub outside: BTreeMap<Address, Result<Arc<ClusterNodeReport>, Arc<str>>>,
     /// Spares that cannot be given the primaries' ACL users, each with the reason.
     pub unadmitted: BTreeMap<Address, String>,
+    /// Spares that have lately failed to join in time, each with its id at that time and the reason.
+    pub failed_joins: BTreeMap<Address, (ClusterNodeId, String)>,
+    /// Whether the primaries' ACL users cannot be read, and so cannot be copied to spares.
+    pub has_unread_users: bool,
+    /// Members without a usable address, as their peers describe them: another node has taken their
+    /// address, or their host name does not resolve.
+    pub unaddressed: BTreeMap<ClusterNodeId, NodeLine>,
     /// The longest `cluster-node-timeout` of its nodes.
     pub node_timeout_ms: DurationMs,
     /// The conditions that block the next step. Known only on the leader.
@@ -58,6 +65,21 @@ pub struct ObservedClusterNode {
     pub role_ms: DurationMs,
     /// Whether another node flags this one as failing.
     pub is_suspected: bool,
+    /// The node's recent offsets and key counts.
+    pub history: Arc<StreamHistory>,
+    /// Set if the node restarted as a primary with fewer keys.
+    pub restart_loss: Option<RestartLoss>,
+}
+
+/// The key counts of a primary before and after its restart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestartLoss {
+    /// The new process.
+    pub run_id: RunId,
+    pub keys_before: u64,
+    pub keys_after: u64,
+    /// When the new process was first observed.
+    pub at: Instant,
 }
 
 /// Whether a Redis Cluster node replies to cfgserver.
@@ -121,9 +143,29 @@ impl ObservedClusterNode {
     }
 }
 
+fn is_ghost(line: &NodeLine) -> bool {
+    line.slots.is_empty() && line.failing != FailureFlag::No
+}
+
 impl RedisClusterSnapshot {
+    /// Returns the node at an address. A dead node may share it with its successor, which comes first.
     pub fn node_at(&self, address: Address) -> Option<(&ClusterNodeId, &ObservedClusterNode)> {
-        self.nodes.iter().find(|(_, node)| node.address == address)
+        let there = self.nodes.iter().filter(|(_, node)| node.address == address);
+        there.min_by_key(|(_, node)| !node.is_up())
+    }
+
+    /// Returns the members without an address that are dead and have no slots.
+    pub fn ghosts(&self) -> impl Iterator<Item = &ClusterNodeId> {
+        self.unaddressed
+            .iter()
+            .filter(|(_, line)| is_ghost(line))
+            .map(|(id, _)| id)
+    }
+
+    /// Returns the announced host names of other members that do not resolve.
+    pub fn unresolved_names(&self) -> impl Iterator<Item = &str> {
+        let needed = self.unaddressed.values().filter(|line| !is_ghost(line));
+        needed.filter_map(|line| Some(line.name.as_ref()?.host.as_str()))
     }
 
     /// Returns the nodes that are up, with their replies.
@@ -176,12 +218,16 @@ impl RedisClusterSnapshot {
             .find(|node| !node.is_up() && node.down_ms().is_none())
     }
 
-    /// Whether all nodes are up and agree, every slot has exactly one owner, and all replicas are
-    /// in sync.
+    /// Whether all nodes are up and agree, every slot has exactly one owner that takes writes, and
+    /// all replicas are in sync.
     pub fn is_healthy(&self) -> bool {
         let is_whole =
             |(number, shard): (&ShardNumber, &Shard)| self.in_sync_replicas(*number).count() == shard.replicas.len();
         let is_served = self.uncovered.is_empty() && self.disputed.is_empty() && self.disagreeing.is_empty();
-        is_served && self.nodes.values().all(ObservedClusterNode::is_up) && self.shards.iter().all(is_whole)
+        let takes_writes = self.reachable_nodes().all(|(_, its)| its.write_refusals.is_empty());
+        is_served
+            && takes_writes
+            && self.nodes.values().all(ObservedClusterNode::is_up)
+            && self.shards.iter().all(is_whole)
     }
 }

@@ -89,7 +89,7 @@ pub use certificate_expiry::CertificateExpiry;
 pub use cluster_answers::{
     AtomicMigration, ClusterInfo, ClusterNodeReport, ClusterSettings, ClusterView, FailureFlag, NodeLine, SlotMark,
 };
-pub use cluster_snapshot::{NodeReachability, ObservedClusterNode, RedisClusterSnapshot, Shard};
+pub use cluster_snapshot::{NodeReachability, ObservedClusterNode, RedisClusterSnapshot, RestartLoss, Shard};
 pub use complaints::NodeWarnings;
 pub use desired_primary::DesiredPrimary;
 pub use drain::{Drain, DrainStage, DrainedPrimary};
@@ -119,7 +119,7 @@ pub use quarantine::{Quarantine, QuarantineKind};
 pub use reads::ReadOverride;
 pub use redis_cluster::{
     ClusterNodeId, ClusterWork, DesiredShardPrimary, KnownNode, KnownNodes, NodeReplacement, PromotionKind,
-    RedisCluster, RedisClusterConfig, RedisClusterName, RedisClusterRecovery, ReplaceAfter, ShardMove,
+    RedisCluster, RedisClusterConfig, RedisClusterName, RedisClusterRecovery, ReplaceAfter, ShardLoss, ShardMove,
     ShardMoveBackoff, ShardNumber,
 };
 pub use region::{FailoverRegion, RegionTakeover, ReplicasListed};
@@ -132,8 +132,8 @@ pub use sighting::{
 pub use sightings::{ReplyJob, Sightings, sightings_of};
 pub use slot_sizes::{NotableSlots, SlotSize, SlotSizes};
 pub use slot_work::{
-    AbortedSlotWork, BalanceMetric, ClusterShape, JoiningNode, SlotBatch, SlotGoal, SlotMove, SlotPlan, SlotRoute,
-    SlotWork, SlotWorkAbort,
+    AbortedSlotWork, BalanceMetric, ClusterShape, JoiningNode, MigrationOptions, MigrationRate, SlotBatch, SlotGoal,
+    SlotMove, SlotOptions, SlotPlan, SlotRoute, SlotWork, SlotWorkAbort,
 };
 pub use slots::Slots;
 pub use standing::{ClusterTag, NODE_CHARS, OrderAuthority, OwnCluster};

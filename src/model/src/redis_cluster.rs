@@ -11,8 +11,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AbortedSlotWork, Address, ClusterShape, DurationMs, GroupName, Revision, RunId, Setting, SlotWork, SlotWorkAbort,
-    Timestamp, ValueChange, is_default,
+    AbortedSlotWork, Address, ClusterShape, DurationMs, GroupName, MigrationOptions, Revision, RunId, Setting,
+    SettingOverrides, SlotWork, SlotWorkAbort, Timestamp, ValueChange, is_default,
 };
 
 /// The name of a Redis Cluster. Shares a namespace with group names.
@@ -67,9 +67,29 @@ pub struct RedisClusterConfig {
     /// Settings that override the fleet defaults.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<Setting>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub migration: MigrationOptions,
+    /// Nodes whose shards leave first when `shards` is lowered.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remove_first: Vec<Address>,
+    /// Redis settings of the nodes and spares. Those of `[defaults.redis]` are for groups only.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub redis: BTreeMap<String, String>,
 }
 
 impl RedisClusterConfig {
+    /// The section's own keys.
+    pub const OPTIONS: [&'static str; 8] = [
+        "seeds",
+        "spares",
+        "replace-after",
+        "shards",
+        "replicas",
+        "remove-first",
+        "migration-rate",
+        "migrate-key-by-key",
+    ];
+
     /// The group settings that also apply to a Redis Cluster.
     pub const SETTINGS: [&'static str; 7] = [
         "mode",
@@ -81,23 +101,31 @@ impl RedisClusterConfig {
         "down-after-milliseconds",
     ];
 
-    /// Lists the values that differ in `new`, excluding `settings`.
+    /// The section's group settings and Redis settings.
+    pub fn overrides(&self) -> SettingOverrides {
+        SettingOverrides {
+            settings: self.settings.clone(),
+            redis: self.redis.clone(),
+        }
+    }
+
+    /// Lists the values that differ in `new`, excluding its [overrides](Self::overrides).
     pub fn differences(&self, new: &Self) -> Vec<ValueChange> {
         let number = |number: Option<u16>| number.map(|number| number.to_string()).unwrap_or_default();
+        let list = |addresses: &[Address]| Vec::from_iter(addresses.iter().map(Address::to_string)).join(", ");
         let values = |config: &Self| {
-            let spares: Vec<String> = config.spares.iter().map(ToString::to_string).collect();
             [
                 config.seeds.join(", "),
-                spares.join(", "),
+                list(&config.spares),
                 config.replace_after.to_string(),
                 number(config.shape.shards),
                 number(config.shape.replicas),
+                list(&config.remove_first),
+                config.migration.rate.map(|rate| rate.to_string()).unwrap_or_default(),
+                if config.migration.key_by_key { "yes" } else { "no" }.to_owned(),
             ]
         };
-        let all = ["seeds", "spares", "replace-after", "shards", "replicas"]
-            .into_iter()
-            .zip(values(self))
-            .zip(values(new));
+        let all = Self::OPTIONS.into_iter().zip(values(self)).zip(values(new));
         let differing = all.filter(|((_, from), to)| from != to);
         differing
             .map(|((name, from), to)| ValueChange::new(name, from, to))
@@ -180,6 +208,30 @@ pub struct ClusterWork {
     /// Nodes that were down while slots moved, with their shards.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub absent: BTreeMap<ClusterNodeId, ShardNumber>,
+    /// Dead nodes without a known address that the others are to forget.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub forgotten: BTreeSet<ClusterNodeId>,
+    /// The last loss of data in each shard.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub losses: BTreeMap<ShardNumber, ShardLoss>,
+}
+
+/// A primary restarted with fewer keys, before Redis could elect a replica.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardLoss {
+    pub address: Address,
+    /// The process that started with fewer keys.
+    pub run_id: RunId,
+    pub keys_before: u64,
+    pub keys_after: u64,
+    pub at: Timestamp,
+}
+
+impl std::fmt::Display for ShardLoss {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (address, before, after) = (self.address, self.keys_before, self.keys_after);
+        write!(f, "its primary {address} restarted with {after} of {before} keys")
+    }
 }
 
 /// A one-time request to make a node the primary of its shard.
@@ -247,6 +299,9 @@ pub struct RedisClusterRecovery {
     pub until: Timestamp,
     /// When the recovery's latest promotion ended.
     pub promoted_at: Option<Timestamp>,
+    /// The primary that takes the slots of an abandoned shard, without their keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heir: Option<ClusterNodeId>,
 }
 
 impl RedisCluster {
@@ -257,6 +312,18 @@ impl RedisCluster {
 
     pub fn node_at(&self, address: Address) -> Option<(&ClusterNodeId, &KnownNode)> {
         self.nodes.iter().find(|(_, node)| node.address == address)
+    }
+
+    /// Whether no node has answered since the record was restored from a backup. Nodes may have
+    /// been replaced after that backup.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.nodes.values().all(|node| node.run_id.is_none())
+    }
+
+    /// Whether a node that lists these members speaks for this Redis Cluster: it must know at least
+    /// half of the recorded nodes. One that was reset and has joined another Redis Cluster does not.
+    pub fn is_known_by(&self, lists: impl Fn(&ClusterNodeId) -> bool) -> bool {
+        2 * self.nodes.keys().filter(|id| lists(id)).count() >= self.nodes.len()
     }
 
     pub fn nodes_on(&self, host: IpAddr) -> impl Iterator<Item = (&ClusterNodeId, &KnownNode)> {
@@ -344,7 +411,14 @@ impl ClusterWork {
         joining.map(|node| node.address)
     }
 
+    /// The spares that are claimed for a replacement or as new nodes.
+    pub fn claimed_spares(&self) -> impl Iterator<Item = (&ClusterNodeId, Address)> {
+        let joining = self.slots.iter().flat_map(|slots| &slots.plan.joining);
+        let replacing = self.replacing.iter().map(|one| (&one.spare, one.spare_address));
+        replacing.chain(joining.map(|node| (&node.id, node.address)))
+    }
+
     pub fn is_retired(&self, node: &ClusterNodeId) -> bool {
-        self.retired.iter().any(|(id, _)| id == node)
+        self.retired.iter().any(|(id, _)| id == node) || self.forgotten.contains(node)
     }
 }

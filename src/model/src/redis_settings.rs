@@ -17,7 +17,7 @@ pub use refused::{is_per_instance, is_secret};
 pub use stops::{
     DISRUPTIVE_SETTINGS, SettingDisruption, disruptions, disruptions_from_replies, info_of_new_group, new_disruptions,
 };
-pub use table::TABLE;
+pub use table::{CLUSTER_TABLE, TABLE};
 pub use value::RedisValueKind;
 
 use crate::text::closest;
@@ -66,17 +66,30 @@ pub fn find(name: &str) -> Option<&'static RedisSetting> {
             .iter()
             .any(|own| own.eq_ignore_ascii_case(name))
     };
-    TABLE.iter().find(is_named)
+    TABLE.iter().chain(CLUSTER_TABLE).find(is_named)
 }
 
-/// Validates a setting and returns its normalized name and value. The error says what is wrong and
-/// what to do instead.
+/// Validates a setting of a group, and returns its normalized name and value. The error says what
+/// is wrong and what to do instead.
 pub fn check(name: &str, value: &str) -> Result<(&'static str, String), String> {
+    match find(name).filter(|row| CLUSTER_TABLE.contains(row)) {
+        Some(_) => Err(format!(
+            "'{name}' is for Redis Cluster, which has no groups: write it below [redis-clusters.NAME.redis]"
+        )),
+        None => check_for_cluster(name, value),
+    }
+}
+
+/// Like [`check`], for the nodes of a Redis Cluster.
+pub fn check_for_cluster(name: &str, value: &str) -> Result<(&'static str, String), String> {
     let Some(row) = find(name) else {
         if let Some(instead) = refused::instead(name) {
             return Err(format!("'{name}' cannot be set for a fleet: {instead}"));
         }
-        let names = TABLE.iter().flat_map(|row| [row.name, row.wire_name]);
+        let names = TABLE
+            .iter()
+            .chain(CLUSTER_TABLE)
+            .flat_map(|row| [row.name, row.wire_name]);
         return Err(match closest(name, names) {
             Some(meant) => format!("there is no Redis setting '{name}'; did you mean {meant}?"),
             None => {

@@ -90,6 +90,15 @@ impl ServerRelease {
         self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)
     }
 
+    /// Whether a Redis Cluster primary that has handed over keeps its clients paused for ten seconds.
+    pub fn stays_paused_after_switchover(&self) -> bool {
+        let patch = self
+            .version
+            .strip_prefix("6.2.")
+            .and_then(|patch| patch.parse::<u32>().ok());
+        self.product == Product::Redis && patch.is_some_and(|patch| patch < 8)
+    }
+
     /// Returns the release's protocol for atomic slot migration, if it has one.
     pub fn atomic_migration_protocol(&self) -> Option<AtomicMigrationProtocol> {
         let way = match self.product {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::redis_settings::RedisValueKind;
 use super::{Address, ClusterNodeId, RunId, ShardNumber, Slots, Timestamp, is_default};
 
 /// The numbers of shards and replicas that the fleet file asks for; `None` where unspecified.
@@ -19,6 +20,73 @@ pub struct ClusterShape {
     /// Replicas per shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u16>,
+}
+
+/// How slots are migrated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
+pub struct MigrationOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<MigrationRate>,
+    /// Migrate key by key, even where the servers could migrate atomically.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key_by_key: bool,
+}
+
+impl MigrationOptions {
+    /// Whether the servers may migrate atomically. They cannot throttle such a migration.
+    pub fn allows_atomic(self) -> bool {
+        !self.key_by_key && self.rate.is_none()
+    }
+}
+
+/// The most bytes of keys that are migrated in a second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct MigrationRate(u64);
+
+impl MigrationRate {
+    const MIN: u64 = 10_000;
+    const KIND: RedisValueKind = RedisValueKind::Size { min: Self::MIN };
+
+    pub fn bytes_per_second(self) -> u64 {
+        self.0.max(Self::MIN)
+    }
+
+    /// Returns how long so many bytes take.
+    pub fn ms_for(self, bytes: u64) -> u64 {
+        bytes.saturating_mul(1_000).div_ceil(self.bytes_per_second())
+    }
+}
+
+/// Parses a size as in `redis.conf`, with or without `/s`.
+impl std::str::FromStr for MigrationRate {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let size = text.to_ascii_lowercase().replace(' ', "").replace("ib", "b");
+        let bytes = Self::KIND.normal(size.strip_suffix("/s").unwrap_or(&size)).ok();
+        let rate = bytes.and_then(|bytes| bytes.parse().ok()).map(Self);
+        rate.ok_or_else(|| format!("'{text}' is no rate: expected bytes per second, from 10kb on, such as 20mb"))
+    }
+}
+
+impl std::fmt::Display for MigrationRate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&Self::KIND.format_value(&self.0.to_string()))
+    }
+}
+
+/// The options of one resharding operation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlotOptions {
+    /// Overrides the options of the fleet file.
+    pub migration: MigrationOptions,
+    /// The number of shards stays as it is, although the fleet file has another.
+    pub keeps_shards: bool,
+    /// Likewise the replicas of the existing shards.
+    pub keeps_replicas: bool,
 }
 
 /// The quantity that resharding equalizes across shards.
@@ -69,6 +137,8 @@ pub struct SlotWork {
     /// Why the work will stop short of its goal, once its open slots are closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<SlotWorkAbort>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: SlotOptions,
 }
 
 /// The remaining steps of a resharding, in field order.
@@ -145,6 +215,8 @@ pub enum SlotWorkAbort {
 pub struct AbortedSlotWork {
     pub goal: SlotGoal,
     pub end: SlotWorkAbort,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: SlotOptions,
 }
 
 impl ClusterShape {
@@ -166,6 +238,21 @@ impl SlotWork {
             moved_bytes: 0,
             pinned: None,
             ends: None,
+            options: SlotOptions::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn with_options(self, options: SlotOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Returns the migration options in effect, given those of the fleet file.
+    pub fn migration(&self, configured: MigrationOptions) -> MigrationOptions {
+        let own = self.options.migration;
+        MigrationOptions {
+            rate: own.rate.or(configured.rate),
+            key_by_key: own.key_by_key || configured.key_by_key,
         }
     }
 

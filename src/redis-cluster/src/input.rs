@@ -2,7 +2,7 @@
 
 use cfgserver_model::{
     Address, ClockReading, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, ObservedClusterNode,
-    PlannedWorkMode, RedisCluster, RedisClusterSnapshot, SlotWork, Timestamp,
+    PlannedWorkMode, RedisCluster, RedisClusterSnapshot, ShardNumber, SlotWork, Timestamp,
 };
 use cfgserver_state::State;
 
@@ -61,12 +61,15 @@ impl<'a> ClusterInput<'a> {
             .filter(|(id, node)| node.shard.is_some() && !self.snapshot.is_primary(id));
         let former = nodes.find(|(_, node)| node.report().is_some_and(|its| its.view.own.primary.is_none()));
         let former = former.map(|(_, node)| format!("{} has not heard of its successor yet", node.address));
-        self.absent_primary(|node| node.is_up() && !node.is_suspected)
-            .or(former)
+        let absent = self.absent_primary(|_, node| node.is_up() && !node.is_suspected);
+        absent.or(former).or_else(|| self.unresolved_name())
     }
 
-    fn absent_primary(&self, is_there: impl Fn(&ObservedClusterNode) -> bool) -> Option<String> {
-        let (shard, _, node) = self.snapshot.primaries().find(|(.., node)| !is_there(node))?;
+    fn absent_primary(&self, is_there: impl Fn(ShardNumber, &ObservedClusterNode) -> bool) -> Option<String> {
+        let (shard, _, node) = self
+            .snapshot
+            .primaries()
+            .find(|(shard, _, node)| !is_there(*shard, node))?;
         let what = if node.is_up() {
             "counts as failed for other nodes"
         } else {
@@ -106,14 +109,17 @@ impl<'a> ClusterInput<'a> {
     }
 
     /// Returns why the Redis Cluster is too unstable for orders, which could collide with one of
-    /// its own elections.
+    /// its own elections. A shard that holds no election does not count.
     pub fn instability(&self) -> Option<String> {
         let picture = self.snapshot;
+        if let Some(why) = self.unresolved_name() {
+            return Some(why);
+        }
         // A node that has just died looks like one that only cfgserver cannot reach, until its neighbours suspect it.
         let is_reached_by_others = |node: &ObservedClusterNode| {
             !node.is_suspected && node.unreachable_ms().is_none_or(|ms| ms >= 2 * self.election_ms())
         };
-        if let Some(why) = self.absent_primary(is_reached_by_others) {
+        if let Some(why) = self.absent_primary(|shard, node| is_reached_by_others(node) || self.is_stuck(shard)) {
             return Some(why);
         }
         if !picture.has_majority_without(|_, node| !node.is_up()) {
@@ -147,7 +153,31 @@ impl<'a> ClusterInput<'a> {
 
     /// Returns why repairs must wait: they need a reply from every node that is not down.
     pub(super) fn unknown_node_blocker(&self) -> Option<String> {
-        let node = self.snapshot.unknown_node()?;
-        Some(format!("nothing is known of {}", node.address))
+        let node = self.snapshot.unknown_node();
+        node.map(|node| format!("nothing is known of {}", node.address))
+            .or_else(|| self.unresolved_name())
+    }
+
+    /// Returns why the snapshot is incomplete: a node announces a host name that does not resolve.
+    pub fn unresolved_name(&self) -> Option<String> {
+        let name = self.snapshot.unresolved_names().next()?;
+        Some(format!(
+            "a node announces the host name {name} (cluster-announce-ip), which cfgserver cannot resolve"
+        ))
+    }
+
+    /// Returns the spares, and the instances that answer in place of dead nodes.
+    pub fn spares(&self) -> Vec<Address> {
+        let mut spares = Vec::from_iter(self.cluster.spares());
+        let nodes = self.snapshot.nodes.values();
+        let returned = nodes.filter(|node| node.down_ms().is_some() && self.is_taken_over(node));
+        spares.extend(returned.map(|node| node.address));
+        spares
+    }
+
+    /// Whether an instance that is no member answers at the address of a node.
+    pub fn is_taken_over(&self, node: &ObservedClusterNode) -> bool {
+        let there = self.outside(node.address);
+        there.is_some_and(|its| !self.snapshot.nodes.contains_key(&its.view.id))
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! replies of all nodes -> sightings -> snapshot -> next_step -> a change of the record, and orders
-//!                                                    recovery   the majority is lost, or all addresses are new
+//!                                                    recovery   a shard or the majority is lost, or all addresses are new
 //!                                                    primary    a primary moves
 //!                                                    replace    a spare replaces a node
 //!                                                    slots      slots move; shards and replicas are added or removed
@@ -18,6 +18,8 @@
 
 mod hosts;
 mod input;
+mod join_timeouts;
+mod losses;
 mod next_step;
 mod primary;
 mod recovery;
@@ -36,15 +38,16 @@ mod tests;
 
 pub use hosts::{ClusterSnapshotLookup, HostShards};
 pub use input::ClusterInput;
+pub use losses::dropped_keys;
 pub use next_step::{ClusterDecision, ClusterOrder, ClusterStep, OrderKind, next_step};
 pub use primary::{ShardMovePurpose, describe_blockers, ranked_candidates};
 pub use recovery::{UnreachableReports, misdirected_replicas, readdressed_nodes};
-pub use requests::{ClusterAction, ClusterPlan, ClusterRequest, MissingReport, check_request};
+pub use requests::{ClusterAction, ClusterPlan, ClusterRequest, MissingReport, check_request, way_out};
 pub use sightings::{ClusterSightings, NodePollError, ObservedClusters};
 pub use slots::{
     NodeSlotView, PlannedSlots, SetSlot, SlotFindings, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, big_key_bytes,
-    eventual_owner, needs_sizes, next_slot_step, plan_bootstrap, plan_slots, primary_for, record_batch_failure,
-    roll_back_batch, unsettled_slots,
+    eventual_owner, eviction_blocker, format_blocker, free_memory, memory_blocker, needs_sizes, next_slot_step,
+    plan_bootstrap, plan_slots, primary_for, record_batch_failure, roll_back_batch, unsettled_slots,
 };
 pub use snapshot::{build_snapshot, known_nodes};
-pub use spares::{choose_spare, spare_blocker};
+pub use spares::{UNREAD_USERS, choose_spare, settings_warning, spare_blocker};

@@ -5,9 +5,9 @@
 //! | a promotion was ordered | wait for it to end |
 //! | recorded work is done, or impossible | remove it from the record |
 //! | nodes answer at other addresses than their peers know | introduce them (`CLUSTER MEET`) |
-//! | an operator has declared primaries dead | promote their replicas |
+//! | an operator has declared primaries dead | promote their replicas, or give their slots away |
 //! | slots are migrating | continue the migration |
-//! | a primary is down, an election is open, nodes disagree | wait |
+//! | an election is due or open, nodes disagree | wait |
 //! | a primary is to move | move it |
 //! | a node is to be replaced, or was | replace it, and have the others forget it |
 //! | slots are to move | add nodes, start the next slots, remove nodes |
@@ -19,7 +19,7 @@ use cfgserver_model::{
     LoadedKeys, PromotionKind, Role, RunId, Slots,
 };
 
-use super::{ClusterInput, SlotJob, primary, recovery, replace, slots};
+use super::{ClusterInput, SlotJob, losses, primary, recovery, replace, slots};
 
 /// How long the successor of a dead migration source pauses writes after each order, unless its
 /// slots are marked sooner.
@@ -96,6 +96,14 @@ pub enum OrderKind {
     CancelMigration(AtomicMigrationProtocol),
     /// `CLIENT PAUSE` of writes, to a replica.
     HoldWrites,
+    /// `CLIENT UNPAUSE`, to a former primary.
+    ReleaseWrites,
+    /// Takes the slots of an abandoned shard under a new epoch. The node's view still has `assigned` at
+    /// the dead primary.
+    Inherit {
+        assigned: Slots,
+        slots: Slots,
+    },
 }
 
 impl ClusterOrder {
@@ -105,7 +113,28 @@ impl ClusterOrder {
     }
 }
 
+fn with_slots(command: &str, slots: &Slots) -> Vec<String> {
+    // Redis 6 has no ranges.
+    let slots = slots.iter().map(|slot| slot.to_string());
+    command.split(' ').map(str::to_owned).chain(slots).collect()
+}
+
 impl OrderKind {
+    /// Returns the commands that precede that of [`Self::args`], in the same pipeline.
+    pub fn preparations(&self) -> Vec<Vec<String>> {
+        let Self::Inherit { assigned, .. } = self else {
+            return Vec::new();
+        };
+        let unassign = (!assigned.is_empty()).then(|| with_slots("CLUSTER DELSLOTS", assigned));
+        let bump = with_slots("CLUSTER BUMPEPOCH", &Slots::default());
+        std::iter::once(bump).chain(unassign).collect()
+    }
+
+    /// Whether the node must not know any other node when it gets this order.
+    pub fn needs_lone_node(&self) -> bool {
+        matches!(self, Self::Join { .. } | Self::Found)
+    }
+
     /// Returns the command and its arguments.
     pub fn args(&self) -> Vec<String> {
         let meet = |other: &Address, bus_port: &Option<u16>| {
@@ -127,12 +156,9 @@ impl OrderKind {
             Self::DropOutdatedKeys => return texts(&["FLUSHALL"]),
             Self::SaveEmpty => return texts(&["SAVE"]),
             Self::RewriteEmpty => return texts(&["BGREWRITEAOF"]),
-            // Redis 6 has no ranges.
-            Self::Found => [
-                texts(&["ADDSLOTS"]),
-                Vec::from_iter((0..Slots::COUNT).map(|slot| slot.to_string())),
-            ]
-            .concat(),
+            Self::Found => with_slots("ADDSLOTS", &Slots::all()),
+            Self::Inherit { slots, .. } => with_slots("ADDSLOTS", slots),
+            Self::ReleaseWrites => return texts(&["CLIENT", "UNPAUSE"]),
             Self::Migrate { way, slots, to } => {
                 let ends = slots.ranges().flat_map(<[u16; 2]>::from).map(|slot| slot.to_string());
                 match way {
@@ -165,8 +191,8 @@ impl OrderKind {
                     let is_loaded = matches!(info.loaded, LoadedKeys::Snapshot(keys) if keys >= info.keys);
                     !is_replica && is_loaded && !info.loading && info.replicas.is_empty()
                 }
-                Self::CopyAgain(_) | Self::HoldWrites => is_replica,
-                Self::Migrate { .. } | Self::CancelMigration(_) => !is_replica,
+                Self::CopyAgain(_) | Self::HoldWrites | Self::ReleaseWrites => is_replica,
+                Self::Migrate { .. } | Self::CancelMigration(_) | Self::Inherit { .. } => !is_replica,
                 Self::Reset => is_replica || info.keys == 0,
                 Self::Meet { .. } | Self::Forget(_) => true,
             }
@@ -245,6 +271,7 @@ pub fn next_step(input: &ClusterInput<'_>, was_ordered: bool) -> ClusterDecision
     replace::drop_ended(input, &mut work);
     recovery::drop_ended(input, &mut work);
     slots::drop_ended(input, &mut work);
+    losses::update(input, &mut work);
     if work != input.cluster.work {
         return ClusterDecision::record(work);
     }

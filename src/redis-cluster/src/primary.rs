@@ -11,7 +11,7 @@ use cfgserver_model::{
     ShardMoveBackoff, ShardNumber, Timestamp,
 };
 
-use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
+use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, dropped_keys};
 
 /// Maximum replication lag of a candidate. More would pause writes for too long.
 const BEHIND_BYTES_MAX: u64 = 64 << 20;
@@ -39,7 +39,10 @@ pub fn ranked_candidates<'a>(
     let picture = input.snapshot;
     let replicas = picture.replicas(shard);
     let mut all: Vec<_> = replicas
-        .map(|(id, node)| (id, node, promotion_blocker(input, shard, id, purpose)))
+        .map(|(id, node)| {
+            let blocker = promotion_blocker(input, shard, id, purpose);
+            (id, node, blocker.or_else(|| reluctance(input, shard, id)))
+        })
         .collect();
     all.sort_by_cached_key(|(id, node, against)| {
         let on_its_host = picture
@@ -49,11 +52,32 @@ pub fn ranked_candidates<'a>(
             against.is_some(),
             left_behind(input, shard, id).is_some(),
             cooldown_ms(input, shard, node),
+            node.info().and_then(|info| info.priority),
             on_its_host.count(),
             Reverse(node.info().map(|info| info.replica_offset)),
         )
     });
     all
+}
+
+/// Returns the setting by which a replica is to be promoted only if an operator names it. Some
+/// operators switch automatic failovers off everywhere, so that setting counts only beside a replica
+/// without it.
+fn reluctance(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId) -> Option<String> {
+    let is_named = input.cluster.work.wishes.get(&shard).is_some_and(|wish| wish.to == *id);
+    let own = input.snapshot.nodes.get(id)?.report().filter(|_| !is_named)?;
+    let abstains = |its: &ClusterNodeReport| its.settings.replica_no_failover == Some(true);
+    let is_barred = |its: &ClusterNodeReport| its.instance_info.priority == Some(0);
+    let mut others = input
+        .snapshot
+        .replicas(shard)
+        .filter(|(_, node)| !input.is_drained(node.address));
+    let has_other = others.any(|(_, node)| node.report().is_some_and(|its| !abstains(its) && !is_barred(its)));
+    let setting = match is_barred(own) {
+        true => "replica-priority 0",
+        false => (abstains(own) && has_other).then_some("cluster-replica-no-failover yes")?,
+    };
+    Some(format!("has {setting}"))
 }
 
 /// Returns why a replica cannot be promoted, apart from the cool-down.
@@ -153,7 +177,8 @@ fn lasting_fault(
         ))
     };
     let too_new = || too_new().filter(|_| purpose == ShardMovePurpose::Stay);
-    unfit.map(|unfit| unfit.to_string()).or_else(too_new)
+    let dropped = || Some(dropped_keys(input.snapshot, input.snapshot.nodes.get(id)?)?.to_string());
+    unfit.map(|unfit| unfit.to_string()).or_else(dropped).or_else(too_new)
 }
 
 /// Returns another replica whose release is too old to replicate from this one.
@@ -289,7 +314,9 @@ pub fn describe_blockers(replicas: &[(&ClusterNodeId, &ObservedClusterNode, Opti
 pub(super) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
     let mut waits = None;
     for (shard, from, primary) in input.snapshot.primaries() {
-        let Some(to) = destination(input, shard) else { continue };
+        let Some(to) = destination(input, shard).filter(|_| !input.is_stuck(shard)) else {
+            continue;
+        };
         let found = to
             .map_err(|why| ClusterDecision::Blocked(format!("shard {shard}: {why}")))
             .and_then(|to| {
@@ -372,7 +399,14 @@ pub(super) fn follow_up(input: &ClusterInput<'_>, moving: &ShardMove, was_ordere
             why: format!("{address} was not elected"),
         });
     }
-    ClusterDecision::record(work)
+    let paused = picture.replicas(moving.shard).filter_map(|(_, node)| {
+        let its = node
+            .report()
+            .filter(|_| is_promoted && moving.kind == PromotionKind::Planned)?;
+        let is_paused = its.instance_info.release.stays_paused_after_switchover();
+        is_paused.then(|| ClusterOrder::new(node.address, its, OrderKind::ReleaseWrites))
+    });
+    ClusterDecision::record_and_order(work, paused.collect())
 }
 
 /// Removes placement goals that are fulfilled, or never will be.

@@ -1,5 +1,5 @@
-//! Recovers a Redis Cluster that cannot heal itself: most of its primaries are dead, or its nodes
-//! have new addresses.
+//! Recovers a Redis Cluster that cannot heal itself: most of its primaries are dead, a shard elects
+//! no replica or has none, or its nodes have new addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,13 +9,16 @@ use cfgserver_model::{
     ObservedClusterNode, PromotionKind, RedisClusterRecovery, RedisClusterSnapshot, Role, ShardNumber,
 };
 
-use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, primary};
+use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, primary, replace};
 
 /// How long the other shards get to elect a primary by themselves, once there is a majority.
 const ELECTIONS_MS: DurationMs = 2_000;
 /// `repl-ping-replica-period`, which Redis adds to the age that the data of a candidate may have.
 const PING_PERIOD_MS: DurationMs = 10_000;
 const VALIDITY_FACTOR: u64 = 10;
+/// A shard whose primary has been down for this many node timeouts has failed to elect a replica:
+/// that is time for a second election.
+const ELECTION_TIMEOUTS: u64 = 8;
 /// Maximum age of a node's report of unreachable primaries.
 const REPORT_MS_MAX: DurationMs = 3_000;
 
@@ -36,27 +39,52 @@ impl UnreachableReports {
     }
 }
 
-/// Returns the dead primary's replica with the most data. Replicas that never synced are excluded.
+impl ClusterInput<'_> {
+    /// Whether a shard's primary is down, and Redis will not elect a successor by itself.
+    pub fn is_stuck(&self, shard: ShardNumber) -> bool {
+        let down_ms = self.snapshot.primary(shard).and_then(|(_, primary)| primary.down_ms());
+        down_ms.is_some_and(|ms| {
+            let may_stand = |node: &ObservedClusterNode| match node.report() {
+                Some(replica) => stands(self, replica),
+                None => node.down_ms().is_none(),
+            };
+            let mut replicas = self.snapshot.replicas(shard);
+            ms >= ELECTION_TIMEOUTS * self.election_ms() || !replicas.any(|(_, node)| may_stand(node))
+        })
+    }
+}
+
+/// Returns the running replicas of a shard's primary, with or without data.
+pub(super) fn followers(
+    picture: &RedisClusterSnapshot,
+    shard: ShardNumber,
+) -> impl Iterator<Item = (&ClusterNodeId, &ClusterNodeReport)> {
+    let primary = picture.primary(shard).map(|(id, _)| id);
+    let replicas = picture
+        .replicas(shard)
+        .filter_map(|(id, node)| Some((id, node.report()?)));
+    replicas.filter(move |(_, answers)| answers.view.own.primary.as_ref() == primary)
+}
+
+/// Whether a replica has its dead primary's data. One that never synced does not.
+pub(super) fn has_data(picture: &RedisClusterSnapshot, shard: ShardNumber, replica: &ClusterNodeReport) -> bool {
+    let last = picture.primary(shard).and_then(|(_, primary)| primary.last.as_ref());
+    let info = &replica.instance_info;
+    let was_connected = info.primary_link_down_ms.is_some();
+    !info.loading && (info.keys > 0 || was_connected || last.is_some_and(|last| last.instance_info.keys == 0))
+}
+
+/// Returns the dead primary's replica with the most data.
 pub(super) fn best_replica(
     picture: &RedisClusterSnapshot,
     shard: ShardNumber,
 ) -> Option<(&ClusterNodeId, &ClusterNodeReport)> {
-    let (id, primary) = picture.primary(shard)?;
-    let was_empty = primary.last.as_ref().is_some_and(|last| last.instance_info.keys == 0);
-    let replicas = picture
-        .replicas(shard)
-        .filter_map(|(id, node)| Some((id, node.report()?)));
-    let usable = replicas.filter(|(_, answers)| {
-        let info = &answers.instance_info;
-        let was_connected = info.primary_link_down_ms.is_some();
-        let has_data = info.keys > 0 || was_connected || was_empty;
-        answers.view.own.primary.as_ref() == Some(id) && !info.loading && has_data
-    });
+    let usable = followers(picture, shard).filter(|(_, answers)| has_data(picture, shard, answers));
     usable.max_by_key(|(_, answers)| (answers.instance_info.replica_offset, answers.instance_info.keys))
 }
 
 /// Returns the shards whose primaries an operator has declared dead, that are still down, and that
-/// have a replica.
+/// have a replica. A wish of the same request names the replica.
 fn left<'a>(
     input: &ClusterInput<'a>,
     wanted: &RedisClusterRecovery,
@@ -64,8 +92,17 @@ fn left<'a>(
     let picture = input.snapshot;
     let primaries = picture.primaries();
     let dead = primaries.filter(|(_, id, node)| wanted.dead.contains(id) && node.unreachable_ms().is_some());
-    let replaceable =
-        dead.filter_map(|(shard, ..)| best_replica(picture, shard).map(|(id, answers)| (shard, id, answers)));
+    let replaceable = dead.filter_map(|(shard, ..)| {
+        let wish = input
+            .cluster
+            .work
+            .wishes
+            .get(&shard)
+            .filter(|wish| wish.until == wanted.until);
+        let chosen = followers(picture, shard).find(|(id, _)| wish.is_some_and(|wish| wish.to == **id));
+        let (id, answers) = chosen.or_else(|| best_replica(picture, shard))?;
+        Some((shard, id, answers))
+    });
     replaceable.collect()
 }
 
@@ -80,12 +117,18 @@ fn stands(input: &ClusterInput<'_>, replica: &ClusterNodeReport) -> bool {
         .instance_info
         .primary_link_down_ms
         .is_some_and(|ms| ms <= valid_ms);
-    replica.settings.replica_no_failover != Some(true) && (factor == 0 || is_recent)
+    // Nodes never mark a primary as failed whose address another node has taken.
+    let primary = replica.view.own.primary.as_ref().and_then(|id| replica.view.line(id));
+    let can_fail = primary.is_some_and(|line| line.address.is_some() || line.failing == FailureFlag::Failed);
+    replica.settings.replica_no_failover != Some(true) && (factor == 0 || is_recent) && can_fail
 }
 
 /// Plans the next recovery promotion: as few `TAKEOVER`s as restore the majority, then time for
 /// elections, then `FORCE`.
 pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> ClusterDecision {
+    if let Some(decision) = inherit(input, wanted) {
+        return decision;
+    }
     let left = left(input, wanted);
     let Some((shard, to, _)) = left.first().copied() else {
         return ClusterDecision::Blocked("the nodes find each other".to_owned());
@@ -110,6 +153,31 @@ pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
     primary::begin(input, input.work(), shard, to, PromotionKind::Force)
 }
 
+/// Gives the slots of an abandoned shard to its heir. `None` once all primaries know that, or if the
+/// dead primary is back.
+fn inherit(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> Option<ClusterDecision> {
+    let picture = input.snapshot;
+    let (id, heir) = picture.nodes.get_key_value(wanted.heir.as_ref()?)?;
+    let (dead_id, dead) = picture.nodes.get_key_value(wanted.dead.first()?)?;
+    dead.down_ms()?;
+    let Some(own) = heir.report().filter(|_| picture.is_primary(id)) else {
+        return Some(ClusterDecision::Blocked(format!(
+            "{} is no primary any more",
+            heir.address
+        )));
+    };
+    if dead.slots.is_empty() {
+        let has_no_news = picture.primaries().any(|(_, id, _)| picture.disagreeing.contains(id));
+        return has_no_news.then(|| ClusterDecision::InProgress("the nodes learn the new owner".to_owned()));
+    }
+    let known = own.view.line(dead_id).map(|line| line.slots.intersection(&dead.slots));
+    let kind = OrderKind::Inherit {
+        assigned: known.unwrap_or_default(),
+        slots: dead.slots.clone(),
+    };
+    Some(ClusterDecision::order(vec![ClusterOrder::new(heir.address, own, kind)]))
+}
+
 pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let Some(wanted) = &work.recovery else { return };
     let was_asked = wanted
@@ -117,8 +185,23 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
         .iter()
         .all(|address| input.snapshot.outside.contains_key(address));
     let is_done = was_asked && left(input, wanted).is_empty() && repair_addresses(input) == ClusterDecision::Idle;
-    if is_done || wanted.until <= input.times.log {
-        work.recovery = None;
+    let is_done = is_done && inherit(input, wanted).is_none();
+    if !is_done && wanted.until > input.times.log {
+        return;
+    }
+    let Some(ended) = work.recovery.take().filter(|ended| ended.heir.is_some()) else {
+        return;
+    };
+    // The nodes of an abandoned shard are forgotten.
+    let nodes = input.snapshot.nodes.iter().filter(|(_, node)| node.shard.is_none());
+    for (id, node) in nodes.filter(|(_, node)| node.down_ms().is_some()) {
+        let primary = input
+            .snapshot
+            .reachable_nodes()
+            .find_map(|(_, its)| its.view.line(id)?.primary.as_ref());
+        if ended.dead.contains(id) || primary.is_some_and(|primary| ended.dead.contains(primary)) {
+            replace::retire(work, id, node.address);
+        }
     }
 }
 
@@ -150,9 +233,8 @@ pub fn misdirected_replicas(
     picture.reachable_nodes().filter_map(|(node, answers)| {
         let (id, primary) = picture.nodes.get_key_value(answers.view.own.primary.as_ref()?)?;
         let info = &answers.instance_info;
-        let asks_other = info.role == Role::Replica && info.primary != Some(primary.address);
-        (asks_other && primary.is_up() && picture.is_primary(id) && !node.is_in_sync_with(primary))
-            .then_some((node, id, primary))
+        let asks_other = info.role == Role::Replica && !answers.replicates_from(primary.address, primary.report()?);
+        (asks_other && picture.is_primary(id) && !node.is_in_sync_with(primary)).then_some((node, id, primary))
     })
 }
 

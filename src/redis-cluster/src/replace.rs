@@ -12,7 +12,8 @@ use cfgserver_model::{
     ReplaceAfter, Role, ShardNumber,
 };
 
-use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, choose_spare, spare_blocker};
+use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, choose_spare};
+use crate::spares::join_blocker;
 
 /// How many replaced nodes are remembered.
 const RETIRED_MAX: usize = 32;
@@ -26,19 +27,36 @@ impl ClusterInput<'_> {
         };
         let node = self.snapshot.nodes.get(id)?;
         let is_expected_back = self.is_drained(node.address);
-        let is_replica = node.shard.is_some() && !self.snapshot.is_primary(id);
-        let has_spares = self.cluster.spares().next().is_some();
-        let down_ms = node
-            .down_ms()
-            .filter(|_| is_replica && has_spares && !is_expected_back)?;
-        Some(after_ms.saturating_sub(down_ms))
+        let down_ms = node.down_ms().filter(|_| !is_expected_back)?;
+        let is_replica = self.shard_to_fill(id).is_some() && !self.snapshot.is_primary(id);
+        (is_replica && !self.spares().is_empty()).then(|| after_ms.saturating_sub(down_ms))
+    }
+
+    /// Returns the shard that a node's replacement joins. Redis does not show the shard of a primary
+    /// that died before cfgserver first saw it, so that is taken to be one that lacks a replica.
+    pub fn shard_to_fill(&self, id: &ClusterNodeId) -> Option<ShardNumber> {
+        let node = self.snapshot.nodes.get(id)?;
+        if node.shard.is_some() || node.down_ms().is_none() {
+            return node.shard;
+        }
+        let sizes = self
+            .snapshot
+            .shards
+            .iter()
+            .map(|(number, shard)| (shard.replicas.len(), *number));
+        let usual = sizes.clone().max()?.0.max(1);
+        let wanted = self.cluster.config.shape.replicas.map_or(usual, usize::from);
+        sizes
+            .min()
+            .filter(|(replicas, _)| *replicas < wanted)
+            .map(|(_, shard)| shard)
     }
 
     /// Builds the record of a replacement that begins now.
     pub(super) fn replacement(&self, old: &ClusterNodeId, spare: Address, is_asked: bool) -> Option<NodeReplacement> {
         let (node, answers) = (self.snapshot.nodes.get(old)?, self.outside(spare)?);
         Some(NodeReplacement {
-            shard: node.shard?,
+            shard: self.shard_to_fill(old)?,
             old: old.clone(),
             old_address: node.address,
             spare: answers.view.id.clone(),
@@ -68,7 +86,8 @@ fn begin(input: &ClusterInput<'_>) -> ClusterDecision {
         .nodes
         .iter()
         .filter(|(id, _)| input.replaced_in_ms(id) == Some(0));
-    let mut due: Vec<(&ClusterNodeId, ShardNumber)> = due.filter_map(|(id, node)| Some((id, node.shard?))).collect();
+    let due = due.filter_map(|(id, _)| Some((id, input.shard_to_fill(id)?)));
+    let mut due: Vec<(&ClusterNodeId, ShardNumber)> = due.filter(|(_, shard)| !input.is_stuck(*shard)).collect();
     due.sort_by_key(|(_, shard)| picture.in_sync_replicas(*shard).count());
     let mut waits = None;
     for (old, shard) in due {
@@ -139,25 +158,31 @@ pub(super) fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Addres
 /// Resets a replaced node that runs, and has the nodes that still list one forget it. A node that was forgotten while it ran would be
 /// back within a minute.
 fn clear_retired(input: &ClusterInput<'_>) -> Option<ClusterDecision> {
-    let picture = input.snapshot;
-    input.cluster.work.retired.iter().find_map(|(id, address)| {
-        if let Some(answers) = input.outside(*address).filter(|answers| answers.view.id == *id) {
-            return may_reset(input, answers).then(|| {
-                let mut work = input.work();
-                work.freed.insert(*address);
-                ClusterDecision::record_and_order(work, vec![ClusterOrder::new(*address, answers, OrderKind::Reset)])
-            });
-        }
-        // A node refuses to forget the primary that it copies.
-        let lists_it = |(_, answers): &(&ObservedClusterNode, &ClusterNodeReport)| {
-            answers.view.others.contains_key(id) && answers.view.own.primary.as_ref() != Some(id)
+    let work = &input.cluster.work;
+    let replaced = work.retired.iter().find_map(|(id, address)| {
+        let Some(answers) = input.outside(*address).filter(|answers| answers.view.id == *id) else {
+            return forget(input, id);
         };
-        let forget = |(node, answers): (&ObservedClusterNode, _)| {
-            ClusterOrder::new(node.address, answers, OrderKind::Forget(id.clone()))
-        };
-        let orders: Vec<ClusterOrder> = picture.reachable_nodes().filter(lists_it).map(forget).collect();
-        (!orders.is_empty()).then(|| ClusterDecision::order(orders))
-    })
+        may_reset(input, answers).then(|| {
+            let mut work = input.work();
+            work.freed.insert(*address);
+            ClusterDecision::record_and_order(work, vec![ClusterOrder::new(*address, answers, OrderKind::Reset)])
+        })
+    });
+    replaced.or_else(|| work.forgotten.iter().find_map(|id| forget(input, id)))
+}
+
+/// Has the nodes that still list a node forget it.
+fn forget(input: &ClusterInput<'_>, id: &ClusterNodeId) -> Option<ClusterDecision> {
+    // A node refuses to forget the primary that it copies.
+    let lists_it = |(_, answers): &(&ObservedClusterNode, &ClusterNodeReport)| {
+        answers.view.others.contains_key(id) && answers.view.own.primary.as_ref() != Some(id)
+    };
+    let order = |(node, answers): (&ObservedClusterNode, _)| {
+        ClusterOrder::new(node.address, answers, OrderKind::Forget(id.clone()))
+    };
+    let orders: Vec<ClusterOrder> = input.snapshot.reachable_nodes().filter(lists_it).map(order).collect();
+    (!orders.is_empty()).then(|| ClusterDecision::order(orders))
 }
 
 /// Whether a replaced node holds nothing that is needed: it is a replica whose shard has another
@@ -167,6 +192,8 @@ fn may_reset(input: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
     let picture = input.snapshot;
     let primary = retired.view.own.primary.as_ref();
     let shard = primary.and_then(|primary| picture.nodes.get(primary)?.shard);
+    // A spare that has failed to join has never had data.
+    let was_synced = retired.instance_info.primary_link_up || retired.instance_info.primary_link_down_ms.is_some();
     let mut planned = input.cluster.work.slots.iter();
     let leaves = planned.any(|slots| slots.plan.leaving.contains_key(&retired.view.id));
     let is_kept =
@@ -174,7 +201,7 @@ fn may_reset(input: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
     let is_empty =
         retired.instance_info.keys == 0 && !retired.instance_info.loading && retired.view.own.slots.is_empty();
     match (retired.instance_info.role, shard) {
-        (Role::Replica, Some(shard)) => is_kept(shard),
+        (Role::Replica, Some(shard)) => is_kept(shard) || is_empty && !was_synced,
         (Role::Replica, None) | (Role::Primary, _) => is_empty,
     }
 }
@@ -184,6 +211,10 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let picture = input.snapshot;
     work.freed
         .retain(|address| picture.node_at(*address).is_none_or(|(_, node)| node.shard.is_none()));
+    work.forgotten.retain(|id| {
+        let mut nodes = picture.nodes.values();
+        nodes.any(|node| node.report().is_none_or(|its| its.view.others.contains_key(id)))
+    });
     // Redis can elect a replaced node before it is forgotten. It has the data of its shard then, and stays.
     let is_elected = |id: &ClusterNodeId| {
         let lines = picture
@@ -203,17 +234,21 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let was_asked = picture.outside.contains_key(&replacing.spare_address);
     let is_unfit = !has_met
         && was_asked
-        && (spare.is_none() || spare_blocker(input, replacing.spare_address, Some(replacing.shard)).is_some());
+        && (spare.is_none() || join_blocker(input, replacing.spare_address, Some(replacing.shard)).is_some());
     let has_died = joined.is_some_and(|node| node.down_ms().is_some()) && !picture.is_primary(&replacing.spare);
     let has_no_shard = picture.uncovered.is_empty() && !picture.shards.contains_key(&replacing.shard);
-    if has_died {
+    // There is one replacement at a time, and other shards may wait for theirs.
+    let has_no_source = input.is_stuck(replacing.shard);
+    let is_empty = spare.is_some_and(|spare| spare.instance_info.keys == 0 && !spare.instance_info.loading);
+    let is_late = input.has_failed_to_join(&replacing.spare, replacing.spare_address);
+    if has_died || is_late || has_no_source && has_met && is_empty {
         retire(work, &replacing.spare, replacing.spare_address);
     }
     if picture.is_primary(&replacing.spare) {
         // Redis has elected it meanwhile. The old node stays until the shard has another copy.
         work.replacing = None;
     }
-    if is_needless || is_unfit || has_died || has_no_shard {
+    if is_needless || is_unfit || has_died || has_no_shard || has_no_source || is_late {
         work.replacing = None;
     }
 }

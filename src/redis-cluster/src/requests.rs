@@ -1,25 +1,28 @@
 //! Operator requests for a Redis Cluster: preflight checks, the expected impact, and the resulting
 //! work.
 
+mod dead_primaries;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::text::{count, count_are, data_size, format_duration};
+use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{
-    Address, BalanceMetric, ClusterNodeId, ClusterWork, DesiredShardPrimary, DurationMs, NodeId, NodeReachability,
-    ObservedClusterNode, RedisClusterName, RedisClusterRecovery, ShardNumber,
+    Address, BalanceMetric, ClusterNodeId, ClusterWork, DesiredShardPrimary, DurationMs, MigrationOptions, NodeId,
+    ObservedClusterNode, RedisClusterName, ShardNumber,
 };
 use cfgserver_state::Zones;
+pub use dead_primaries::way_out;
 use serde::{Deserialize, Serialize};
 
+use super::replace::retire;
+use super::spares::{join_blocker, join_warnings};
 use super::{
-    ClusterDecision, ClusterInput, ShardMovePurpose, SlotFindings, UnreachableReports, choose_spare,
-    misdirected_replicas, primary, ranked_candidates, recovery, slots, spare_blocker,
+    ClusterDecision, ClusterInput, ShardMovePurpose, SlotFindings, UnreachableReports, choose_spare, primary,
+    ranked_candidates, slots,
 };
 
 /// A requested promotion expires if it cannot begin within this time.
 const WISH_MS: DurationMs = 10 * 60_000;
-/// How long an operator's declaration that primaries are dead stays valid.
-const RECOVERY_MS: DurationMs = 2 * 60_000;
 
 /// An operator's request for work on a Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +51,14 @@ pub enum ClusterAction {
     Close { keep: Option<Address> },
     /// Slots move until the shards are balanced.
     Reshard(BalanceMetric),
+    /// Like `Reshard`. A leader that does not know the options must refuse it, not ignore them.
+    ReshardWith(BalanceMetric, MigrationOptions),
+    /// The slots of this dead primary are served again, without its keys.
+    Abandon(Address),
+    /// The nodes forget this node or, without an address, all dead nodes that have no slots.
+    Forget(Option<Address>),
+    /// A former node stops being a spare.
+    Release(Address),
 }
 
 /// A cfgserver node's report to the leader: the shard primaries that it cannot reach, and for how
@@ -69,27 +80,38 @@ pub struct ClusterPlan {
     pub lines: Vec<String>,
     /// Whether there is anything to do.
     pub changes: bool,
+    /// Whether acknowledged writes may be lost.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loses_writes: bool,
+    /// The id of the node that is replaced or forgotten.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
 }
 
 /// Runs the preflight checks for a request. Returns the plan, and the work that carries it out.
-/// `me` is the leader.
+/// `witnesses` are the leader, and the other nodes' reports.
 pub fn check_request(
     input: &ClusterInput<'_>,
     action: &ClusterAction,
-    (me, witnesses): (NodeId, &UnreachableReports),
+    witnesses: (NodeId, &UnreachableReports),
     found: &SlotFindings,
 ) -> (ClusterPlan, ClusterWork) {
     let mut check = ClusterPreflight {
         input,
+        witnesses,
         plan: ClusterPlan::default(),
         work: input.work(),
     };
     match action {
         ClusterAction::Promote(address) => check.promote(*address),
         ClusterAction::Replace { old, by } => check.replace(*old, *by),
-        ClusterAction::Takeover { at } => check.take_over(at, me, witnesses),
+        ClusterAction::Takeover { at } => check.take_over(at),
         ClusterAction::Close { keep } => slots::close(&mut check, *keep, found),
-        ClusterAction::Reshard(by) => slots::reshard(&mut check, *by, found),
+        ClusterAction::Reshard(by) => slots::reshard(&mut check, *by, MigrationOptions::default(), found),
+        ClusterAction::ReshardWith(by, migration) => slots::reshard(&mut check, *by, *migration, found),
+        ClusterAction::Abandon(address) => check.abandon(*address),
+        ClusterAction::Forget(address) => check.forget(*address),
+        ClusterAction::Release(address) => check.release(*address),
     }
     let ClusterPreflight { mut plan, work, .. } = check;
     plan.name = input.cluster.name.to_string();
@@ -100,6 +122,7 @@ pub fn check_request(
 /// Collects the blockers, the description and the work for one request.
 pub(super) struct ClusterPreflight<'a> {
     pub(super) input: &'a ClusterInput<'a>,
+    witnesses: (NodeId, &'a UnreachableReports),
     plan: ClusterPlan,
     pub(super) work: ClusterWork,
 }
@@ -115,9 +138,14 @@ impl<'a> ClusterPreflight<'a> {
 
     fn node_at(&mut self, address: Address) -> Option<(&'a ClusterNodeId, &'a ObservedClusterNode, ShardNumber)> {
         let found = self.input.snapshot.node_at(address);
-        let found = found.and_then(|(id, node)| Some((id, node, node.shard?)));
-        let name = &self.input.cluster.name;
-        self.refuse(found.is_none().then(|| format!("{address} is in no shard of {name}")));
+        let hint = found.map(|_| format!(". To remove it: cfgserver redis-cluster forget {address}"));
+        let found = found.and_then(|(id, node)| Some((id, node, self.input.shard_to_fill(id)?)));
+        let (name, hint) = (&self.input.cluster.name, hint.unwrap_or_default());
+        self.refuse(
+            found
+                .is_none()
+                .then(|| format!("{address} is in no shard of {name}{hint}")),
+        );
         found
     }
 
@@ -142,6 +170,13 @@ impl<'a> ClusterPreflight<'a> {
         };
         if input.snapshot.is_primary(id) {
             return self.add_line(format!("{address} is the primary of shard {shard} already"));
+        }
+        if input
+            .snapshot
+            .primary(shard)
+            .is_some_and(|(_, primary)| primary.down_ms().is_some())
+        {
+            return self.force(shard, id, address);
         }
         self.refuse_if_busy();
         let against = primary::ineligibility(input, shard, id, ShardMovePurpose::Stay);
@@ -175,6 +210,9 @@ impl<'a> ClusterPreflight<'a> {
         };
         self.refuse_if_busy();
         self.refuse(input.unknown_node_blocker());
+        if input.is_stuck(shard) {
+            return self.refuse([format!("shard {shard} has no primary: {}", way_out(input, shard))]);
+        }
         if picture.is_primary(id) {
             let replicas = ranked_candidates(input, shard, ShardMovePurpose::Leave);
             match replicas.first() {
@@ -189,7 +227,7 @@ impl<'a> ClusterPreflight<'a> {
         }
         let spare = match by {
             Some(by) if input.is_drained(by) => Err(format!("{by} stands on a drained host")),
-            Some(by) => spare_blocker(input, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
+            Some(by) => join_blocker(input, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
             None => choose_spare(input, shard, id),
         };
         let spare = match spare {
@@ -212,169 +250,82 @@ impl<'a> ClusterPreflight<'a> {
         self.add_line(format!(
             "shard {shard}: {spare} ({zone}empty) copies {size}; then {others} forget {old}{reset}"
         ));
+        let warnings = join_warnings(input, &[spare], Some(shard));
+        warnings
+            .into_iter()
+            .for_each(|line| self.add_line(format!("mind: {line}")));
+        self.plan.node = id.to_string();
         self.work.replacing = input.replacement(id, spare, true);
     }
 
-    fn take_over(&mut self, at: &BTreeSet<Address>, me: NodeId, witnesses: &UnreachableReports) {
+    /// Has the nodes forget one that is dead or idle or, without an address, all that are dead.
+    fn forget(&mut self, address: Option<Address>) {
         let (input, picture) = (self.input, self.input.snapshot);
-        self.refuse(input.orders_blocker());
-        for address in at {
-            let why = match picture.outside.get(address) {
-                Some(Ok(answers)) if picture.nodes.contains_key(&answers.view.id) => continue,
-                Some(Err(why)) => why.to_string(),
-                _ => format!("is no node of {}", input.cluster.name),
-            };
-            self.refuse([format!("{address} {why}")]);
-        }
-        let lost = recovery::readdressed_nodes(picture);
-        let strayed = misdirected_replicas(picture).count() as u64;
-        if !lost.is_empty() {
-            self.add_line(format!(
-                "{} with new addresses are introduced to each other",
-                count(lost.len() as u64, "node")
-            ));
-        } else if strayed > 0 {
-            self.add_line(format!(
-                "{} get the present addresses of their primaries",
-                count(strayed, "replica")
-            ));
-        }
-        let mut dead = BTreeSet::new();
-        // Nodes that have lost each other take each other for dead: first they meet, then it shows who is missing.
-        if lost.is_empty() && (strayed == 0 || !picture.has_majority()) {
-            dead = self.dead_primaries(me, witnesses);
-        }
-        self.work.recovery = Some(RedisClusterRecovery {
-            dead,
-            at: at.clone(),
-            until: input.log_time_in(RECOVERY_MS.max(10 * input.election_ms())),
-            promoted_at: None,
-        });
-    }
-
-    /// Returns the primaries to declare dead, and describes the resulting data loss.
-    fn dead_primaries(&mut self, me: NodeId, witnesses: &UnreachableReports) -> BTreeSet<ClusterNodeId> {
-        let (input, picture) = (self.input, self.input.snapshot);
-        let (name, all) = (&input.cluster.name, picture.shards.len());
-        let missing: Vec<_> = picture
-            .primaries()
-            .filter(|(.., node)| node.unreachable_ms().is_some())
-            .collect();
-        let answering = all - missing.len();
-        if picture.reachable_nodes().next().is_none() {
-            let how = "start its nodes. If they have new addresses: --at HOST:PORT,...";
-            self.refuse([format!("no node of {name} answers: {how}")]);
-            return BTreeSet::new();
-        }
-        if answering > all / 2 {
-            self.refuse([format!("{answering} of {all} primaries answer: Redis elects by itself")]);
-            return BTreeSet::new();
-        }
-        self.add_line(format!(
-            "{} of {all} primaries are dead: {name} cannot elect others",
-            missing.len()
-        ));
-        let mut dead = BTreeSet::new();
-        for (shard, id, node) in missing {
-            if self.describe_dead(shard, node) {
-                dead.insert(id.clone());
-            }
-        }
-        if answering + dead.len() <= all / 2 {
-            self.refuse([
-                "too few of the dead primaries have a replica to bring a majority back: start them".to_owned(),
-            ]);
-        }
-        self.ask_witnesses(&dead, me, witnesses);
-        let needed = (all / 2 + 1 - answering) as u64;
-        self.add_line(format!(
-            "{} promoted without a vote; then the other shards elect",
-            count_are(needed, "replica")
-        ));
-        self.add_line(
-            "Starting the dead nodes is better: writes that only they have are lost after a takeover.".to_owned(),
+        let name = &input.cluster.name;
+        self.refuse(
+            [
+                input.planned_work_blocker(),
+                input.unknown_node_blocker(),
+                input.instability(),
+            ]
+            .into_iter()
+            .flatten(),
         );
-        dead
-    }
-
-    /// Returns whether a replica can take the place of a dead primary.
-    fn describe_dead(&mut self, shard: ShardNumber, primary: &ObservedClusterNode) -> bool {
-        let picture = self.input.snapshot;
-        let (address, silent) = (primary.address, format_duration(primary.unreachable_ms().unwrap_or(0)));
-        let best = recovery::best_replica(picture, shard).map(|(id, _)| id);
-        if matches!(primary.presence, NodeReachability::Unreachable(_)) {
-            self.refuse([format!(
-                "other nodes of the Redis Cluster have not given {address} up: it may live"
-            )]);
-        }
-        let no_replica = best.is_none().then(|| {
-            format!(
-                ": no replica has its data, {} stay unserved",
-                count(primary.slots.count(), "slot")
-            )
-        });
-        self.add_line(format!(
-            "shard {shard}: {address} is silent for {silent}{}",
-            no_replica.unwrap_or_default()
-        ));
-        for (id, replica) in picture.replicas(shard) {
-            let lag = match (replica.info(), &primary.last) {
-                (None, _) => "does not answer".to_owned(),
-                (Some(_), None) => "may lack any number of writes: this node never saw the primary".to_owned(),
-                (Some(info), Some(last)) => {
-                    let behind = data_size(last.instance_info.primary_offset.saturating_sub(info.replica_offset));
-                    format!(
-                        "is {behind} behind the primary as it was last seen, {} ago",
-                        format_duration(picture.at.since(last.at))
-                    )
-                }
-            };
-            let chosen = if Some(id) == best { ": it takes over" } else { "" };
-            self.add_line(format!("  {} {lag}{chosen}", replica.address));
-        }
-        best.is_some()
-    }
-
-    /// Checks that no cfgserver node reaches the dead primaries. One that only some nodes cannot
-    /// reach may be alive, and accept writes alongside its successor.
-    fn ask_witnesses(&mut self, dead: &BTreeSet<ClusterNodeId>, me: NodeId, witnesses: &UnreachableReports) {
-        let (input, picture) = (self.input, self.input.snapshot);
-        let own = picture
+        let there = picture
             .nodes
             .iter()
-            .filter_map(|(id, node)| Some((id.clone(), node.unreachable_ms()?)));
-        let own: BTreeMap<ClusterNodeId, DurationMs> = own.collect();
-        let needed_ms = 2 * picture.node_timeout_ms;
-        let (mut voters, mut reports, mut shortest_ms) = (0, 0, DurationMs::MAX);
-        for node in input.state.electorate() {
-            voters += 1;
-            let Some(missing) = Some(&own).filter(|_| node == me).or(witnesses.of(node, picture.at)) else {
-                self.add_line(format!("node {node} of cfgserver has not said what it sees"));
+            .filter(|(_, node)| address.is_none_or(|address| node.address == address));
+        let (dead, running): (Vec<_>, Vec<_>) = there.partition(|(_, node)| node.down_ms().is_some());
+        let named = if dead.is_empty() && address.is_some() {
+            running
+        } else {
+            dead
+        };
+        for (id, node) in named {
+            let at = node.address;
+            if picture.is_primary(id) && address.is_none() {
                 continue;
-            };
-            reports += 1;
-            let reached = dead.iter().filter(|id| !missing.contains_key(id));
-            let reached: Vec<String> = reached
-                .filter_map(|id| Some(picture.nodes.get(id)?.address.to_string()))
-                .collect();
-            if !reached.is_empty() {
-                self.refuse([format!("node {node} of cfgserver reaches {}", reached.join(", "))]);
-            } else if let Some(ms) = dead.iter().filter_map(|id| missing.get(id)).min() {
+            } else if let Some(shard) = node.shard.filter(|_| picture.is_primary(id) && !node.is_up()) {
+                self.refuse([format!(
+                    "{at} has the slots of shard {shard}: {}",
+                    way_out(input, shard)
+                )]);
+            } else if node.is_up() && (node.shard.is_some() || node.info().is_some_and(|info| info.keys > 0)) {
+                self.refuse([format!(
+                    "{at} runs, and has a shard or keys: stop it, or: cfgserver redis-cluster replace {at}"
+                )]);
+            } else {
+                let shard = node
+                    .shard
+                    .map_or("in no shard".to_owned(), |shard| format!("a replica of shard {shard}"));
                 self.add_line(format!(
-                    "node {node} of cfgserver has reached none of them for {}",
-                    format_duration(*ms)
+                    "{at}, {shard}, is forgotten. When it runs, it is emptied and becomes a spare"
                 ));
-                shortest_ms = shortest_ms.min(*ms);
+                retire(&mut self.work, id, at);
+                self.plan.node = id.to_string();
             }
         }
-        if reports <= voters / 2 {
-            self.refuse(["too few nodes of cfgserver have said what they see: try again".to_owned()]);
+        for id in picture.ghosts().filter(|_| address.is_none()) {
+            self.add_line(format!("node {id}, which has no address, is forgotten"));
+            self.work.forgotten.insert(id.clone());
         }
-        if shortest_ms < needed_ms {
-            let left = format_duration((needed_ms - shortest_ms).max(1_000));
+        if self.work == input.cluster.work && self.plan.refused.is_empty() {
+            self.add_line(format!("{name} has no such node to forget"));
+        }
+    }
+
+    fn release(&mut self, spare: Address) {
+        let cluster = self.input.cluster;
+        let name = &cluster.name;
+        if cluster.node_at(spare).is_some() || cluster.work.claimed_spares().any(|(_, address)| address == spare) {
+            self.refuse([format!("{spare} is a node of {name}, or is becoming one")]);
+        } else if cluster.config.spares.contains(&spare) {
             self.refuse([format!(
-                "primaries count as dead after twice the cluster-node-timeout: try again in {left}"
+                "{spare} is in the fleet file: remove it from spares in [redis-clusters.{name}]"
             )]);
+        } else {
+            self.add_line(format!("{spare} is no longer a spare of {name}. It keeps running"));
+            self.work.freed.remove(&spare);
         }
     }
 }

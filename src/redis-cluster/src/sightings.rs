@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cfgserver_failover::planner::restarted_with_less;
 use cfgserver_model::{
-    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, DurationMs, Instant, RedisClusterName,
-    RedisClusterSnapshot, Slots,
+    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, DurationMs, InstanceInfo, Instant, RedisClusterName,
+    RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
 };
 
 use super::UnreachableReports;
+use super::join_timeouts::JoinTimeouts;
 
 /// Why polling an address gave no usable replies.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,12 +40,62 @@ pub struct ClusterSightings {
     open_since: Option<(u16, Instant)>,
     /// When a migration that cfgserver did not start was last observed.
     others_migrated_at: Option<Instant>,
+    pub(super) joins: JoinTimeouts,
 }
 
 #[derive(Clone, Debug)]
-struct LastAnswers {
-    answers: Arc<ClusterNodeReport>,
+pub(super) struct LastAnswers {
+    pub(super) answers: Arc<ClusterNodeReport>,
     role_since: Instant,
+    pub(super) history: Arc<StreamHistory>,
+    /// The last INFO from a time at which the node was not loading its data.
+    loaded: Arc<InstanceInfo>,
+    pub(super) restart_loss: Option<RestartLoss>,
+}
+
+impl LastAnswers {
+    fn new(answers: &Arc<ClusterNodeReport>) -> Self {
+        Self {
+            answers: answers.clone(),
+            role_since: answers.at,
+            history: Arc::default(),
+            loaded: answers.instance_info.clone(),
+            restart_loss: None,
+        }
+    }
+
+    fn update(&mut self, answers: &Arc<ClusterNodeReport>) {
+        // Each promotion gives the shard a new epoch, so that none is missed between two questions.
+        let role = |answers: &ClusterNodeReport| (answers.view.own.primary.clone(), answers.info.own_epoch);
+        if role(&self.answers) != role(answers) {
+            self.role_since = answers.at;
+        }
+        let (info, before) = (&answers.instance_info, &self.loaded);
+        if info.role == Role::Replica {
+            self.restart_loss = None;
+        } else if info.run_id != before.run_id && !info.loading {
+            let lately = Vec::from_iter(self.history.all_key_counts().copied());
+            let has_lost = before.role == Role::Primary && restarted_with_less(info, before, &lately);
+            self.restart_loss = has_lost.then(|| RestartLoss {
+                run_id: info.run_id.clone(),
+                keys_before: before.keys,
+                keys_after: info.keys,
+                at: answers.at,
+            });
+        }
+        if !info.loading {
+            self.loaded = info.clone();
+        }
+        if self.history.needs_sample(info, answers.at) {
+            Arc::make_mut(&mut self.history).record(info, answers.at);
+        }
+        self.answers = answers.clone();
+    }
+
+    /// How long the node had had its role at the time of these replies.
+    pub(super) fn role_ms(&self) -> DurationMs {
+        self.answers.at.since(self.role_since)
+    }
 }
 
 impl ClusterSightings {
@@ -51,15 +103,8 @@ impl ClusterSightings {
     pub fn put(&mut self, address: Address, result: Result<ClusterNodeReport, NodePollError>) {
         let result = result.map(Arc::new);
         if let Ok(answers) = &result {
-            // Each promotion gives the shard a new epoch, so that none is missed between two questions.
-            let role = |answers: &ClusterNodeReport| (answers.view.own.primary.clone(), answers.info.own_epoch);
-            let before = self.nodes.get(&answers.view.id);
-            let before = before.filter(|before| role(&before.answers) == role(answers));
-            let last = LastAnswers {
-                role_since: before.map_or(answers.at, |before| before.role_since),
-                answers: answers.clone(),
-            };
-            self.nodes.insert(answers.view.id.clone(), last);
+            let last = self.nodes.entry(answers.view.id.clone());
+            last.or_insert_with(|| LastAnswers::new(answers)).update(answers);
         }
         self.addresses.insert(address, result);
     }
@@ -83,10 +128,9 @@ impl ClusterSightings {
         all.filter_map(|(address, result)| Some((*address, result.as_ref().ok()?)))
     }
 
-    /// Returns a node's last replies, and how long it had had its role by then.
-    pub(super) fn last(&self, id: &ClusterNodeId) -> Option<(&Arc<ClusterNodeReport>, DurationMs)> {
-        let last = self.nodes.get(id)?;
-        Some((&last.answers, last.answers.at.since(last.role_since)))
+    /// Returns a node's last replies, even if it does not answer any more.
+    pub(super) fn last(&self, id: &ClusterNodeId) -> Option<&LastAnswers> {
+        self.nodes.get(id)
     }
 
     /// Forgets the addresses that are no longer polled.

@@ -4,7 +4,7 @@
 //! ```text
 //! goal -> plan -> nodes join -> batch after batch -> nodes leave -> another plan, until one is empty
 //!         places  members       batches              members        progress
-//!         level                 one_slot
+//!         level                 one_slot, targets
 //! ```
 //!
 //! The conversations that measure slots and move keys are in `conversations/redis_clusters`.
@@ -17,6 +17,7 @@ mod places;
 mod plan;
 mod progress;
 mod requests;
+mod targets;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -29,3 +30,4 @@ pub use progress::{adopt_slot_plan, primary_for};
 pub(super) use progress::{drop_ended, next};
 pub use requests::{SlotFindings, unsettled_slots};
 pub(super) use requests::{close, reshard};
+pub use targets::{eviction_blocker, format_blocker, free_memory, memory_blocker};

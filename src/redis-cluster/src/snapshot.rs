@@ -35,20 +35,25 @@ pub fn build_snapshot(cluster: &RedisCluster, sightings: &mut ClusterSightings, 
     let mut lines = BTreeMap::new();
     for id in &members {
         let others: Vec<&NodeLine> = views.iter().filter_map(|view| view.others.get(id)).collect();
+        let newest = others.iter().copied().max_by_key(|line| line.epoch);
         let Some(address) = address_of(cluster, &found, id, &others) else {
+            picture
+                .unaddressed
+                .extend(newest.map(|line| (id.clone(), line.clone())));
             continue;
         };
         let last = seen.last(id);
-        let newest = others.iter().copied().max_by_key(|line| line.epoch);
         let line = view_of(&found, id).map(|view| &view.own).or(newest);
-        let line = line.or(last.map(|(answers, _)| &answers.view.own));
+        let line = line.or(last.map(|last| &last.answers.view.own));
         let node = ObservedClusterNode {
             address,
             presence: presence(seen.at(address), missing.get(id).copied(), &others),
             shard: None,
             slots: line.map(|line| line.slots.clone()).unwrap_or_default(),
-            last: last.map(|(answers, _)| answers.clone()),
-            role_ms: last.map_or(0, |(_, role_ms)| role_ms),
+            last: last.map(|last| last.answers.clone()),
+            role_ms: last.map_or(0, |last| last.role_ms()),
+            history: last.map(|last| last.history.clone()).unwrap_or_default(),
+            restart_loss: last.and_then(|last| last.restart_loss.clone()),
             is_suspected: others.iter().any(|line| line.failing != FailureFlag::No),
         };
         picture.nodes.insert(id.clone(), node);
@@ -59,11 +64,18 @@ pub fn build_snapshot(cluster: &RedisCluster, sightings: &mut ClusterSightings, 
     let timeouts = picture.nodes.values();
     let timeouts = timeouts.filter_map(|node| node.last.as_ref()?.settings.node_timeout_ms);
     picture.node_timeout_ms = timeouts.max().unwrap_or(NODE_TIMEOUT_MS);
-    for address in cluster.extra_watched_addresses() {
+    // Another instance answers at the address of a node that has lost its files.
+    let is_stranger = |address: &Address| {
+        seen.answers_at(*address)
+            .is_some_and(|its| !members.contains(&its.view.id))
+    };
+    let taken_over = Vec::from_iter(picture.nodes.values().map(|node| node.address).filter(is_stranger));
+    for address in cluster.extra_watched_addresses().chain(taken_over) {
         let result = seen.at(address).cloned();
         let result = result.map(|result| result.map_err(|fault| fault.why().clone()));
         picture.outside.extend(result.map(|result| (address, result)));
     }
+    sightings.joins.update(cluster, &mut picture);
     let batch = cluster.work.slots.as_ref().and_then(|slots| slots.batch.as_ref());
     sightings.add_ages(
         &mut picture,
@@ -79,14 +91,16 @@ fn view_of<'a>(found: &RepliesByNode<'a>, id: &ClusterNodeId) -> Option<&'a Clus
 /// Returns the nodes that belong to the Redis Cluster: those that its known nodes list.
 ///
 /// A node that was reset, or has joined another Redis Cluster, must not speak for this one. So a
-/// view counts only if it has slots and at least half of the known nodes.
+/// view counts only if it has slots and enough of the known nodes. A record from a backup may be
+/// older than most nodes: any known nodes speak for it that agree with each other.
 fn members(cluster: &RedisCluster, found: &RepliesByNode<'_>) -> BTreeSet<ClusterNodeId> {
-    let known: Vec<&ClusterView> = cluster.nodes.keys().filter_map(|id| view_of(found, id)).collect();
+    let known = cluster.nodes.keys().filter_map(|id| view_of(found, id));
+    let known: Vec<&ClusterView> = known.filter(|view| view.knows_slots()).collect();
     let speaks = |view: &&ClusterView| {
-        let listed = cluster.nodes.keys().filter(|id| view.line(id).is_some());
-        view.knows_slots() && 2 * listed.count() >= cluster.nodes.len()
+        let agrees = || known.iter().all(|other| view.line(&other.id).is_some());
+        cluster.is_known_by(|id| view.line(id).is_some()) || cluster.is_unconfirmed() && agrees()
     };
-    let speakers: Vec<&ClusterView> = known.into_iter().filter(speaks).collect();
+    let speakers: Vec<&ClusterView> = known.iter().copied().filter(speaks).collect();
     let listed = speakers.iter().flat_map(|view| view.others.keys());
     let mut members: BTreeSet<&ClusterNodeId> = listed.collect();
     // One that all others have forgotten still lists them.
@@ -152,7 +166,9 @@ fn add_slots(picture: &mut RedisClusterSnapshot, views: &[&ClusterView]) {
     let primaries = views.iter().filter(|view| view.own.primary.is_none());
     picture.open = Slots::of(primaries.flat_map(|view| view.marks.keys().copied()));
     if !views.is_empty() {
-        picture.uncovered = Slots::union(picture.nodes.values().map(|node| &node.slots)).complement();
+        let named = picture.unaddressed.values().filter(|line| line.name.is_some());
+        let owned = picture.nodes.values().map(|node| &node.slots);
+        picture.uncovered = Slots::union(owned.chain(named.map(|line| &line.slots))).complement();
     }
     let agrees = |view: &ClusterView, other: &ClusterView| {
         let line = view.line(&other.id);

@@ -2,23 +2,45 @@
 
 use std::net::IpAddr;
 
-use cfgserver_failover::planner::promotion_risk;
-use cfgserver_model::text::{count, data_size};
+use cfgserver_failover::planner::{
+    DataSafety, IncomingData, InstanceCapacity, capacity_blockers, promotion_risk, weaker_settings,
+};
+use cfgserver_model::text::count;
 use cfgserver_model::{Address, ClusterNodeId, ClusterNodeReport, Role, ShardNumber};
 use cfgserver_state::Zones;
 
 use super::ClusterInput;
 
-/// Returns why an instance cannot be a spare for `shard` or, without one, for any shard.
+/// The warning for spares that join while the ACL users cannot be copied.
+pub const UNREAD_USERS: &str = "the ACL users of the primaries cannot be read, so new nodes do not get them, and may refuse clients: \
+                                allow the user of the nodes +acl|list +acl|setuser +acl|save, or create the users there";
+
+/// Returns why an instance is not chosen as a spare for `shard` or, without one, for any shard.
 pub fn spare_blocker(input: &ClusterInput<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
+    let failed = input.snapshot.failed_joins.get(&address);
+    failed
+        .map(|(_, why)| why.clone())
+        .or_else(|| join_blocker(input, address, shard))
+}
+
+impl ClusterInput<'_> {
+    /// Whether this spare has taken too long to join.
+    pub(super) fn has_failed_to_join(&self, id: &ClusterNodeId, address: Address) -> bool {
+        let failed = self.snapshot.failed_joins.get(&address);
+        failed.is_some_and(|(failed, _)| failed == id)
+    }
+}
+
+/// Returns why an instance cannot join, even if an operator names it.
+pub(super) fn join_blocker(input: &ClusterInput<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
     let answers = match input.snapshot.outside.get(&address) {
         None => return Some("was not asked yet".to_owned()),
         Some(Err(why)) => return Some(why.to_string()),
         Some(Ok(answers)) => answers,
     };
     let (info, view) = (&answers.instance_info, &answers.view);
-    if let Some(group) = input.state.group_at(address) {
-        return Some(format!("belongs to group {}", group.name));
+    if let Some(owner) = input.state.other_owner(input.cluster, address, &view.id) {
+        return Some(owner.to_string());
     }
     // One that had other data could be promoted with that before its first copy is complete.
     if info.keys > 0 || info.loading {
@@ -54,38 +76,77 @@ pub fn spare_blocker(input: &ClusterInput<'_>, address: Address, shard: Option<S
 /// Returns why an empty instance could not hold a shard's data.
 fn unfit_for(input: &ClusterInput<'_>, spare: &ClusterNodeReport, shard: ShardNumber) -> Option<String> {
     let (_, primary) = input.snapshot.primary(shard)?;
-    let (info, of_primary) = (&spare.instance_info, primary.info()?);
-    if !info.release.can_replicate_from(&of_primary.release) {
-        let (own, its) = (&info.release, &of_primary.release);
-        return Some(format!(
-            "runs {own}, which is older than {its} of {}, or cannot load its data",
-            primary.address
-        ));
-    }
-    let data = of_primary.memory.used.saturating_sub(of_primary.memory.uncounted);
-    if info.memory.limit > 0 && info.memory.limit < data {
-        let (limit, data) = (data_size(info.memory.limit), data_size(data));
-        return Some(format!(
-            "has a maxmemory of {limit}, and {} has {data} of data",
-            primary.address
-        ));
-    }
-    let hindered = promotion_risk(info, Some(of_primary)).filter(|found| found.is_certain());
-    hindered.map(|hindered| hindered.to_string())
+    let of_primary = primary.report()?;
+    let (info, memory) = (&spare.instance_info, of_primary.instance_info.memory);
+    let data = data_of(of_primary, memory.used.saturating_sub(memory.uncounted));
+    let blocker = capacity_blockers(capacity_of(spare), data, &primary.address.to_string())
+        .into_iter()
+        .next();
+    let risk = promotion_risk(info, Some(&of_primary.instance_info)).filter(|found| found.is_certain());
+    blocker.or(risk.map(|risk| risk.to_string()))
 }
 
-/// Selects the spare that replaces `old`: preferably in a zone without a node of the shard, and
-/// never on the primary's host. The error gives the reason for each spare.
+pub(super) fn data_of(source: &ClusterNodeReport, bytes: u64) -> IncomingData<'_> {
+    IncomingData {
+        release: &source.instance_info.release,
+        bytes,
+        last_database: source.last_database,
+    }
+}
+
+pub(super) fn capacity_of(node: &ClusterNodeReport) -> InstanceCapacity<'_> {
+    let has_one_database = node.settings.node_timeout_ms.map(|_| 1);
+    InstanceCapacity {
+        release: &node.instance_info.release,
+        max_memory: node.instance_info.memory.limit,
+        databases: node.settings.databases.or(has_one_database),
+    }
+}
+
+fn safety_of(node: &ClusterNodeReport) -> DataSafety<'_> {
+    (&node.instance_info, node.settings.has_save_points)
+}
+
+/// Returns the settings with which an instance would keep fewer keys than the primary of `shard`
+/// or, without one, than any primary.
+pub fn settings_warning(
+    input: &ClusterInput<'_>,
+    own: &ClusterNodeReport,
+    shard: Option<ShardNumber>,
+) -> Option<String> {
+    let primaries = input.snapshot.primaries();
+    let mut compared = primaries.filter(|(number, ..)| shard.is_none_or(|shard| shard == *number));
+    compared.find_map(|(.., primary)| {
+        let weaker = weaker_settings(safety_of(own), safety_of(primary.report()?));
+        (!weaker.is_empty()).then(|| format!("{}, unlike {}", weaker.join(", "), primary.address))
+    })
+}
+
+/// Returns the warnings for a plan in which these spares join.
+pub(super) fn join_warnings(input: &ClusterInput<'_>, spares: &[Address], shard: Option<ShardNumber>) -> Vec<String> {
+    let differing = spares.iter().filter_map(|spare| {
+        let why = settings_warning(input, input.outside(*spare)?, shard)?;
+        Some(format!("{spare} {why}"))
+    });
+    let users = (input.snapshot.has_unread_users && !spares.is_empty()).then(|| UNREAD_USERS.to_owned());
+    differing.chain(users).collect()
+}
+
+/// Selects the spare that replaces `old`. An empty instance at its address comes first. Others
+/// should have the primary's settings, and be in a zone without a node of the shard; they are never
+/// on the primary's host. The error gives the reason for each spare.
 pub fn choose_spare(input: &ClusterInput<'_>, shard: ShardNumber, old: &ClusterNodeId) -> Result<Address, String> {
     let (picture, zones) = (input.snapshot, Zones::of(input.state));
     let stays = picture.primary(shard).into_iter().chain(picture.replicas(shard));
     let stays = stays.filter(|(id, node)| *id != old && node.is_up());
     let hosts: Vec<IpAddr> = stays.map(|(_, node)| node.address.ip).collect();
     let (mut fit, mut faults) = (Vec::new(), Vec::new());
-    for address in input.cluster.spares() {
+    let old_address = picture.nodes.get(old).map(|node| node.address);
+    for address in input.spares() {
         let placed_badly = || match address.ip {
             _ if input.is_drained(address) => Some("stands on a drained host".to_owned()),
             _ if input.cluster.work.joining().any(|other| other == address) => Some("becomes a new node".to_owned()),
+            _ if Some(address) == old_address => None,
             ip if hosts.first() == Some(&ip) => Some("stands on the host of the primary".to_owned()),
             _ => None,
         };
@@ -96,7 +157,17 @@ pub fn choose_spare(input: &ClusterInput<'_>, shard: ShardNumber, old: &ClusterN
     }
     let best = fit.into_iter().min_by_key(|address| {
         let shares_zone = hosts.iter().any(|host| zones.of_ip(*host) == zones.of_ip(address.ip));
-        (shares_zone, hosts.contains(&address.ip))
+        let differs = input
+            .outside(*address)
+            .and_then(|own| settings_warning(input, own, Some(shard)));
+        let is_needed_there = picture.node_at(*address).is_some();
+        (
+            Some(*address) != old_address,
+            is_needed_there,
+            differs.is_some(),
+            shares_zone,
+            hosts.contains(&address.ip),
+        )
     });
     best.ok_or_else(|| match faults.is_empty() {
         true => format!(

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use cfgserver_failover::detection::parse_info;
 use cfgserver_model::{
     Address, ClockReading, ClusterInfo, ClusterNodeId, ClusterNodeReport, ClusterSettings, ClusterView, ClusterWork,
-    DurationMs, FailureFlag, GroupId, InstanceInfo, Instant, KnownNode, NodeLine, PlannedWorkMode, RedisCluster,
-    RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, ReplaceAfter, Role, Sighting, Sightings, SlotMark,
-    Slots, Timestamp,
+    DurationMs, FailureFlag, GroupId, InstanceInfo, Instant, KnownNode, NodeLine, NodeReplacement, PlannedWorkMode,
+    RedisCluster, RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, ReplaceAfter, Role, Sighting, Sightings,
+    SlotGoal, SlotMark, SlotOptions, Slots, Timestamp,
 };
 use cfgserver_state::{
     AppliedFile, AppliedRedisCluster, Command, CommandOutcome, Entry, FleetChange, LEVEL, NewDrain, PlannedWorkChange,
@@ -131,6 +131,8 @@ fn answers(node: u8) -> ClusterNodeReport {
         replica_ages: None,
         is_migrating: false,
         migrations: Vec::new(),
+        last_database: is_member.then_some(0),
+        write_refusals: Vec::new(),
     }
 }
 
@@ -163,6 +165,7 @@ impl MockCluster {
             }),
             nodes: Some(BTreeMap::from([(id(1), seed)])),
             begins: None,
+            options: SlotOptions::default(),
         };
         bench.apply(applied);
         bench.poll();
@@ -186,6 +189,76 @@ impl MockCluster {
         self.commit(Command::ApplyFleet { change });
     }
 
+    /// Adds the Redis Cluster `users`, with these spares in its fleet file and among its former nodes.
+    pub fn add_other_cluster(&mut self, listed: &[u8], freed: &[u8]) {
+        let applied = AppliedRedisCluster {
+            on: 0,
+            config: Some(RedisClusterConfig {
+                spares: listed.iter().copied().map(at).collect(),
+                ..RedisClusterConfig::default()
+            }),
+            nodes: Some(BTreeMap::new()),
+            begins: Some((SlotGoal::Shape, freed.iter().copied().map(at).collect())),
+            options: SlotOptions::default(),
+        };
+        let change = Box::new(FleetChange {
+            redis_clusters: BTreeMap::from([(RedisClusterName::new("users").unwrap(), applied)]),
+            ..FleetChange::default()
+        });
+        self.commit(Command::ApplyFleet { change });
+    }
+
+    /// Tries to commit that a Redis Cluster replaces a node by a spare. Returns whether that is accepted.
+    pub fn claim(&mut self, cluster: &str, spare: u8) -> bool {
+        let known = self.state.redis_cluster(cluster).unwrap();
+        let mut work = Box::new(known.work.clone());
+        work.replacing = Some(NodeReplacement {
+            shard: 1,
+            old: id(4),
+            old_address: at(4),
+            spare: id(spare),
+            spare_address: at(spare),
+            is_asked: true,
+        });
+        let (name, change) = (
+            known.name.clone(),
+            RedisClusterChange::Work {
+                on: known.version,
+                work,
+            },
+        );
+        let entry = Entry::new(Command::RedisCluster { name, change }, Timestamp(self.now));
+        matches!(apply(&mut self.state, &entry).outcome, CommandOutcome::Done { .. })
+    }
+
+    /// Replaces a node by the spare 8 at its address, as if it had lost its files.
+    pub fn wipe(&mut self, node: u8) {
+        self.configure(|config| config.spares.clear());
+        self.answers.remove(&node);
+        self.answers.get_mut(&8).unwrap().0 = at(node);
+        for (_, answers) in self.answers.values_mut() {
+            if let Some(line) = answers.view.others.get_mut(&id(node)) {
+                (line.address, line.failing) = (None, FailureFlag::Suspected);
+            }
+        }
+    }
+
+    /// Sets the recorded nodes, as an import or a restore does.
+    pub fn set_record(&mut self, nodes: impl IntoIterator<Item = u8>) {
+        let known = |node: u8| KnownNode {
+            address: at((node - 1) % 8 + 1),
+            shard: None,
+            is_primary: false,
+            run_id: None,
+        };
+        let nodes = nodes.into_iter().map(|node| (id(node), known(node))).collect();
+        let (name, on) = (name(), self.cluster().version);
+        self.commit(Command::RedisCluster {
+            name,
+            change: RedisClusterChange::Nodes { on, nodes },
+        });
+    }
+
     pub fn configure(&mut self, change: impl FnOnce(&mut RedisClusterConfig)) {
         let (on, mut config) = (self.cluster().changed, self.cluster().config.clone());
         change(&mut config);
@@ -195,6 +268,7 @@ impl MockCluster {
             config,
             nodes,
             begins: None,
+            options: SlotOptions::default(),
         });
     }
 
@@ -352,6 +426,7 @@ impl MockCluster {
         self.answers(node).info.own_epoch = epoch;
         let info = self.info(node);
         (info.role, info.primary, info.primary_link_up) = (Role::Replica, Some(at(primary)), true);
+        info.primary_port = at(primary).port;
         (info.lineage, info.keys) = (of_primary.lineage, of_primary.keys);
     }
 

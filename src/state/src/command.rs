@@ -13,7 +13,7 @@ use cfgserver_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::redis_clusters::{REDIS_CLUSTERS_LEVEL, RedisClusterChange};
+use super::redis_clusters::RedisClusterChange;
 use crate::fleet::REGIONS_LEVEL;
 use crate::relocate::{NAMES_LEVEL, Relocation};
 use crate::splits::SPLITS_LEVEL;
@@ -89,6 +89,7 @@ impl Entry {
 /// | 5 | [`PoolConfig::requests_per_second`](cfgserver_model::pools::PoolConfig::requests_per_second) |
 /// | 5 | [`Command::RedisCluster`], [`Command::Joined`], [`PoolConfig::home`](cfgserver_model::pools::PoolConfig::home) |
 /// | 6 | [`Command::Relocate`] |
+/// | 6 | the fields and rules of [`CLUSTER_REPAIRS_LEVEL`](crate::CLUSTER_REPAIRS_LEVEL) |
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](cfgserver_model::Switch::to_run_id), [`LostWrites::run_id`](cfgserver_model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
 pub const LEVEL: u32 = 6;
 /// Feature level from which nodes record which members have no persistence, and the run id that a
@@ -411,7 +412,7 @@ impl Command {
             Self::LoseWrites { .. } => FORKS_LEVEL,
             Self::Bridge { .. } | Self::Keep { .. } => REGIONS_LEVEL,
             Self::OpenSplit { .. } | Self::CompleteSplit { .. } => SPLITS_LEVEL,
-            Self::RedisCluster { .. } => REDIS_CLUSTERS_LEVEL,
+            Self::RedisCluster { change, .. } => change.level(),
             Self::Joined(_) => JOINED_LEVEL,
             Self::Relocate { .. } => NAMES_LEVEL,
             Self::ApplyFleet { change } => change.level(),

@@ -11,7 +11,7 @@ use cfgserver_model::{
 use serde::{Deserialize, Serialize};
 
 use super::joined::{self, AppliedJoined, JOINED_LEVEL};
-use super::redis_clusters::{self, AppliedRedisCluster, REDIS_CLUSTERS_LEVEL};
+use super::redis_clusters::{self, AppliedRedisCluster};
 use crate::apply::ApplyContext;
 use crate::inherit::{AffectedGroups, INHERITANCE_LEVEL};
 use crate::splits::SPLITS_LEVEL;
@@ -78,14 +78,14 @@ impl FleetChange {
         let regions = self.file.as_ref().is_some_and(|file| !file.regions.is_empty());
         let least = match (limits, splits, regions) {
             _ if self.applied.values().any(|applied| !applied.hosts.is_empty()) => NAMES_LEVEL,
-            _ if !self.redis_clusters.is_empty() => REDIS_CLUSTERS_LEVEL,
             _ if !self.joined.is_empty() => JOINED_LEVEL,
             (true, ..) => POOL_LIMITS_LEVEL,
             (_, true, _) => SPLITS_LEVEL,
             (.., true) => REGIONS_LEVEL,
             _ => INHERITANCE_LEVEL,
         };
-        settings.map(settings::level).fold(least, u32::max)
+        let clusters = self.redis_clusters.values().map(AppliedRedisCluster::level);
+        settings.map(settings::level).chain(clusters).fold(least, u32::max)
     }
 }
 

@@ -33,6 +33,7 @@ mod halves;
 mod history;
 mod hosts;
 mod inherit;
+mod instance_owner;
 mod invariants;
 mod joined;
 mod lost_writes;
@@ -73,6 +74,7 @@ pub use history::{
     SwitchKind, SwitchRecord, TimedValue,
 };
 pub use inherit::SettingSource;
+pub use instance_owner::{ClusterClaim, InstanceOwner};
 pub use invariants::check;
 pub use joined::{AppliedJoined, JOINED_LEVEL, JoinedChange};
 pub use members::{DesiredMembers, MembersChange};
@@ -80,7 +82,9 @@ pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
 pub use planned::{NewDrain, PlannedWorkChange};
 pub use reads::BEFORE_PROMOTION;
 pub use record::{RecordError, StateRecord, decode_exact};
-pub use redis_clusters::{AppliedRedisCluster, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardGoalUpdates};
+pub use redis_clusters::{
+    AppliedRedisCluster, CLUSTER_REPAIRS_LEVEL, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardGoalUpdates,
+};
 pub use regions::Regions;
 pub use relocate::{NAMES_LEVEL, Relocation};
 pub use replicated::{State, StateHeader};

@@ -6,15 +6,19 @@ use std::net::IpAddr;
 
 use cfgserver_model::{
     Address, ClusterWork, DesiredShardPrimary, KnownNodes, RedisCluster, RedisClusterConfig, RedisClusterName,
-    Revision, ShardNumber, SlotGoal, SlotWork,
+    Revision, ShardNumber, SlotGoal, SlotOptions, SlotWork, is_default,
 };
 use serde::{Deserialize, Serialize};
 
 use super::apply::ApplyContext;
+use super::instance_owner::{ClusterClaim, InstanceOwner};
 use super::outcome::Rejection;
 
 /// Feature level from which all nodes store Redis Clusters.
 pub const REDIS_CLUSTERS_LEVEL: u32 = 5;
+/// Feature level from which the state machine gives each instance one owner, and records have
+/// migration options, Redis settings, abandoned shards and losses.
+pub const CLUSTER_REPAIRS_LEVEL: u32 = 6;
 
 /// Placement goals for shard primaries, by Redis Cluster and shard. `None` clears a goal.
 pub type ShardGoalUpdates = BTreeMap<RedisClusterName, BTreeMap<ShardNumber, Option<DesiredShardPrimary>>>;
@@ -56,6 +60,71 @@ pub struct AppliedRedisCluster {
     /// those in the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begins: Option<(SlotGoal, BTreeSet<Address>)>,
+    /// The options of that work.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: SlotOptions,
+}
+
+fn level(is_basic: bool) -> u32 {
+    match is_basic {
+        true => REDIS_CLUSTERS_LEVEL,
+        false => CLUSTER_REPAIRS_LEVEL,
+    }
+}
+
+impl RedisClusterChange {
+    pub(super) fn level(&self) -> u32 {
+        let is_basic = |work: &ClusterWork| {
+            work.forgotten.is_empty()
+                && work.losses.is_empty()
+                && work.recovery.iter().all(|recovery| recovery.heir.is_none())
+                && work.slots.iter().all(|slots| is_default(&slots.options))
+        };
+        level(!matches!(self, Self::Work { work, .. } if !is_basic(work)))
+    }
+}
+
+impl AppliedRedisCluster {
+    pub(super) fn level(&self) -> u32 {
+        let is_basic = |config: &RedisClusterConfig| {
+            is_default(&config.migration) && config.remove_first.is_empty() && config.redis.is_empty()
+        };
+        level(is_default(&self.options) && self.config.iter().all(is_basic))
+    }
+}
+
+/// Rejects a record that newly claims an instance of another owner. The leader checks that too, but
+/// it plans the steps of all Redis Clusters concurrently.
+fn check_claims(change: &ApplyContext<'_>, known: Option<&RedisCluster>, new: &RedisCluster) -> Result<(), Rejection> {
+    let held = BTreeSet::from_iter(known.iter().flat_map(|known| known.work.claimed_spares()));
+    let mut claims = Vec::from_iter(new.work.claimed_spares().filter(|claim| !held.contains(claim)));
+    // The first node of a new Redis Cluster is a spare until it gets the slots.
+    let is_founded = |cluster: &RedisCluster| cluster.work.slots.iter().any(|slots| slots.goal == SlotGoal::Found);
+    if is_founded(new) && !known.is_some_and(is_founded) {
+        claims.extend(new.nodes.iter().map(|(id, node)| (id, node.address)));
+    }
+    let is_taken = claims.into_iter().any(|(id, address)| {
+        let owner = change.state.other_owner(new, address, id);
+        matches!(
+            owner,
+            Some(InstanceOwner::Group(_) | InstanceOwner::RedisCluster(_, ClusterClaim::Node))
+        )
+    });
+    match is_taken && change.level() >= CLUSTER_REPAIRS_LEVEL {
+        true => Err(Rejection::Moved),
+        false => Ok(()),
+    }
+}
+
+/// Removes spares from the former nodes of all Redis Clusters: the fleet file has taken them over, or has dropped them.
+fn end_freed(change: &mut ApplyContext<'_>, is_ended: impl Fn(&RedisCluster, &Address) -> bool) {
+    for known in Vec::from_iter(change.state.redis_clusters().cloned()) {
+        let mut cluster = RedisCluster::clone(&known);
+        cluster.work.freed.retain(|address| !is_ended(&known, address));
+        if cluster != *known {
+            change.put_redis_cluster(cluster);
+        }
+    }
 }
 
 pub(super) fn apply(
@@ -79,11 +148,13 @@ pub(super) fn apply(
                 return Err(Rejection::Moved);
             }
             cluster.work.clone_from(work);
+            check_claims(change, Some(known), &cluster)?;
         }
         RedisClusterChange::Resume => {
             cluster.work.given_up = None;
             if let Some(halted) = cluster.work.halted.take_if(|halted| halted.goal != SlotGoal::Close) {
-                cluster.work.begin_slot_work(SlotWork::new(halted.goal, change.now()));
+                let slots = SlotWork::new(halted.goal, change.now()).with_options(halted.options);
+                cluster.work.begin_slot_work(slots);
             }
         }
         RedisClusterChange::Cancel => {
@@ -119,24 +190,34 @@ pub(super) fn configure(
         return Err(Rejection::DuplicateName);
     }
     let is_reshaped = known.as_ref().is_some_and(|known| known.config.shape != config.shape);
-    let (nodes, mut work) = match (&wanted.nodes, known) {
+    let (nodes, mut work) = match (&wanted.nodes, &known) {
         (Some(nodes), _) => (nodes.clone(), ClusterWork::default()),
         (None, Some(known)) => (known.nodes.clone(), known.work.clone()),
         (None, None) => return Err(Rejection::Invalid),
     };
     work.halted.take_if(|_| is_reshaped);
     if let Some((goal, spares)) = &wanted.begins {
-        work.begin_slot_work(SlotWork::new(*goal, change.now()));
+        work.begin_slot_work(SlotWork::new(*goal, change.now()).with_options(wanted.options));
         work.freed.extend(spares);
     }
-    change.put_redis_cluster(RedisCluster {
+    let cluster = RedisCluster {
         name: name.clone(),
         version: change.revision,
         changed: change.revision,
         config,
         nodes,
         work,
-    });
+    };
+    check_claims(change, known.as_deref(), &cluster)?;
+    let spares = cluster.config.spares.clone();
+    change.put_redis_cluster(cluster);
+    if change.level() >= CLUSTER_REPAIRS_LEVEL {
+        let was_listed = |address| known.iter().any(|known| known.config.spares.contains(&address));
+        end_freed(change, |other, address| match other.name == *name {
+            true => was_listed(*address) && !spares.contains(address) && wanted.begins.is_none(),
+            false => spares.contains(address),
+        });
+    }
     Ok(())
 }
 

@@ -209,6 +209,8 @@ impl State {
             let mut cluster = Arc::unwrap_or_clone(known);
             cluster.work.cancel();
             cluster.work.taken.clear();
+            // Marks the record as unconfirmed, so that the members are read again.
+            cluster.nodes.values_mut().for_each(|node| node.run_id = None);
             (cluster.work.moving, cluster.version) = (None, revision);
             self.put_redis_cluster(cluster);
         }

@@ -11,7 +11,6 @@ use super::design::has_writer;
 use super::fleet::{Fleet, Group};
 use super::joined::{self, Ledger};
 use super::proxies::Door;
-use super::shards::ShardClient;
 use super::writer::{Book, Writer};
 use crate::crew::{Crew, Pulse, Stop};
 use crate::moment::{last, ms};
@@ -127,7 +126,7 @@ impl Clients {
         }
         for shards in &fleet.shards {
             let (book, stop) = (Book::default(), clients.crew.stop.clone());
-            let client = ShardClient::new(shards.addresses());
+            let client = shards.client();
             clients.shards.push(book.clone());
             clients.crew.join(move || client.write(&book, &stop));
         }

@@ -95,7 +95,7 @@ impl Fleet {
         publish_names(&fleet.hosts);
         fleet.nodes.iter_mut().for_each(Node::start);
         fleet.start_groups();
-        fleet.shards = Shards::start_all(&fleet.hosts, &fleet.programs);
+        fleet.shards = Shards::start_all(&fleet.hosts, &fleet.programs, seed);
         if has_joined {
             fleet.joined = Joined::start(&fleet.hosts, &fleet.programs);
         }

@@ -243,6 +243,12 @@ impl Server {
     }
 
     /// The value of a setting.
+    pub(crate) fn call_in(&self, database: &str, words: &[&str]) -> Option<Value> {
+        let mut client = self.access.connect(self.address, PATIENCE).ok()?;
+        client.try_call(&["SELECT", database]).ok()?;
+        client.try_call(words).ok()
+    }
+
     pub(crate) fn setting(&self, name: &str) -> Option<String> {
         Some(self.call(&["CONFIG", "GET", name])?.field(name)?.to_owned())
     }

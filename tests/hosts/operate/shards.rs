@@ -1,7 +1,9 @@
 //! Two Redis Clusters on the hosts of the groups: their servers, their clients, and what is not well with them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_test_support::checkers::writes::{Outcome, Write};
@@ -15,9 +17,11 @@ use crate::crew::Stop;
 use crate::moment::{last, wait_for};
 use crate::network::Host;
 
-/// The name of each, its release, and the port at which each host has a server. Two more have the next port. The first one is there before
+/// The name of each, and the port at which each host has a server. Two more have the next port. The first one is there before
 /// cfgserver and moves slots key by key; the second one is made by the fleet file, and moves them atomically.
-const CLUSTERS: [(&str, Release, u16); 2] = [("baskets", Release::Redis7, 7_101), ("tickets", Release::Redis8, 7_201)];
+const CLUSTERS: [(&str, u16); 2] = [("baskets", 7_101), ("tickets", 7_201)];
+/// So many keys of each database are written once, and never change.
+const FIXED_KEYS: usize = 200;
 pub(crate) const TIMEOUT_MS: u64 = 3_000;
 /// The hosts of the first primary and of the replica of each shard, and its slots.
 const SHARDS: [([usize; 2], [&str; 2]); 3] = [
@@ -37,27 +41,76 @@ pub(crate) struct Shards {
     /// How many shards the fleet file asks for.
     pub(crate) wanted: usize,
     pub(crate) servers: Vec<Server>,
+    pub(crate) release: Release,
+    /// Its Redis settings in the fleet file.
+    pub(crate) settings: BTreeMap<&'static str, String>,
+    /// The addresses that its client tries.
+    known: Arc<Mutex<Vec<SocketAddr>>>,
+    has_fixed_keys: AtomicBool,
 }
 
 impl Shards {
-    pub(crate) fn start_all(hosts: &[Host], programs: &Programs) -> Vec<Self> {
-        let all = CLUSTERS.map(|cluster| Self::start(cluster, hosts, programs));
+    /// The seed decides whether the second one runs Redis, or Valkey with several databases.
+    pub(crate) fn start_all(hosts: &[Host], programs: &Programs, seed: u64) -> Vec<Self> {
+        let newer = if seed.is_multiple_of(2) {
+            Release::Valkey9
+        } else {
+            Release::Redis8
+        };
+        let all = CLUSTERS.into_iter().zip([Release::Redis7, newer]);
+        let all = Vec::from_iter(all.map(|(cluster, release)| Self::start(cluster, release, hosts, programs)));
         all[0].form();
-        all.into()
+        all
     }
 
-    fn start((name, release, port): (&'static str, Release, u16), hosts: &[Host], programs: &Programs) -> Self {
-        let options = format!(
-            "cluster-enabled yes\ncluster-node-timeout {TIMEOUT_MS}\ncluster-allow-replica-migration no\nappendonly yes\n\
-             repl-diskless-sync-delay 0\n"
-        );
+    fn start((name, port): (&'static str, u16), release: Release, hosts: &[Host], programs: &Programs) -> Self {
         let places = SHARDS.iter().flat_map(|(hosts, _)| hosts.map(|host| (host, port)));
         let places = places.chain(SPARE_HOSTS.map(|host| (host, port + 1)));
-        let start = |(host, port): (usize, u16)| {
-            Server::new(&hosts[host], port, release, &Access::default(), programs, &options)
+        let servers = Vec::from_iter(places.map(|(host, port)| empty_server(&hosts[host], port, release, programs)));
+        Self {
+            name,
+            wanted: SHARDS.len(),
+            release,
+            settings: BTreeMap::new(),
+            known: Arc::new(Mutex::new(servers.iter().map(|server| server.address).collect())),
+            has_fixed_keys: AtomicBool::new(false),
+            servers,
+        }
+    }
+
+    /// Puts an empty server of its own release at the address of `like`, which must not run.
+    pub(crate) fn renew(&mut self, at: usize, like: (&Host, u16), programs: &Programs) {
+        self.servers[at] = empty_server(like.0, like.1, self.release, programs);
+    }
+
+    /// Tells its client where its servers are now.
+    pub(crate) fn announce(&self) {
+        *self.known.lock().unwrap() = self.addresses();
+    }
+
+    pub(crate) fn client(&self) -> ShardClient {
+        ShardClient {
+            known: self.known.clone(),
+            next: self.servers[0].address,
+        }
+    }
+
+    pub(crate) fn databases(&self) -> &'static [&'static str] {
+        match self.release {
+            Release::Valkey9 => &["0", "1", "3"],
+            _ => &["0"],
+        }
+    }
+
+    /// The places of the servers that know no other, seeds aside.
+    pub(crate) fn spares(&self) -> Vec<usize> {
+        let is_alone = |server: &Server| {
+            let info = server.call(&["CLUSTER", "INFO"]);
+            info.is_some_and(|info| info.text().contains("cluster_known_nodes:1\r"))
         };
-        let (servers, wanted) = (places.map(start).collect(), SHARDS.len());
-        Self { name, wanted, servers }
+        (2..self.servers.len())
+            .filter(|at| is_alone(&self.servers[*at]))
+            .collect()
     }
 
     fn form(&self) {
@@ -87,8 +140,13 @@ impl Shards {
         let [seeds, spares] = [&self.servers[..2], &self.servers]
             .map(|some| quoted(some.iter().map(|server| server.address.to_string())));
         let Self { name, wanted, .. } = self;
+        let settings = String::from_iter(
+            self.settings
+                .iter()
+                .map(|(setting, value)| format!("redis.{setting} = \"{value}\"\n")),
+        );
         format!(
-            "[redis-clusters.{name}]\nseeds = {seeds}\nspares = {spares}\nreplace-after = \"15s\"\nshards = {wanted}\nreplicas = 1\n"
+            "[redis-clusters.{name}]\nseeds = {seeds}\nspares = {spares}\nreplace-after = \"15s\"\nshards = {wanted}\nreplicas = 1\n{settings}"
         )
     }
 
@@ -127,12 +185,53 @@ impl Shards {
     /// What is not well, by the servers themselves.
     pub(crate) fn complaint(&self) -> Option<String> {
         let primaries = self.primaries().len();
-        (primaries != self.wanted).then(|| format!("{}: {primaries} shards have a replica in sync", self.name))
+        let short = (primaries != self.wanted).then(|| format!("{primaries} shards have a replica in sync"));
+        let complaint = short.or_else(|| {
+            self.databases()
+                .iter()
+                .find_map(|database| self.misplaced_keys(database))
+        });
+        self.has_fixed_keys.fetch_or(complaint.is_none(), Ordering::Relaxed);
+        complaint.map(|complaint| format!("{}: {complaint}", self.name))
+    }
+
+    /// Each fixed key of a database must be on one primary, and on its replicas. They are written until they have all been seen once.
+    fn misplaced_keys(&self, database: &str) -> Option<String> {
+        let write = format!("for n = 1, {FIXED_KEYS} do redis.pcall('SET', 'fixed:' .. n, n) end");
+        let keys_of = |server: &Server| {
+            let keys = server.call_in(database, &["KEYS", "fixed:*"]).unwrap_or(Value::Null);
+            BTreeSet::from_iter(keys.items().iter().map(|key| key.text().to_owned()))
+        };
+        let mut held = BTreeMap::new();
+        for primary in self.primaries().into_iter().map(|at| &self.servers[at]) {
+            if !self.has_fixed_keys.load(Ordering::Relaxed) {
+                primary.call_in(database, &["EVAL", &write, "0"]);
+            }
+            held.insert(primary.address, keys_of(primary));
+        }
+        let (all, different) = (
+            held.values().flatten().count(),
+            BTreeSet::from_iter(held.values().flatten()).len(),
+        );
+        if (all, different) != (FIXED_KEYS, FIXED_KEYS) {
+            return Some(format!(
+                "database {database} has {different} of {FIXED_KEYS} keys, in {all} copies"
+            ));
+        }
+        let mut replicas = self.replicas().into_iter().map(|at| &self.servers[at]);
+        let differing =
+            replicas.find(|replica| replica.source().and_then(|source| held.get(&source)) != Some(&keys_of(replica)));
+        differing.map(|replica| {
+            format!(
+                "{} has other keys in database {database} than its primary",
+                replica.name()
+            )
+        })
     }
 
     /// The acknowledged writes that it lacks; `None` if it cannot be read.
     pub(crate) fn missing(&self, writes: &[Write]) -> Option<Vec<Write>> {
-        let (mut client, mut found) = (ShardClient::new(self.addresses()), BTreeSet::new());
+        let (mut client, mut found) = (self.client(), BTreeSet::new());
         let low = writes.first().map_or(0, |write| write.number).to_string();
         for key in KEYS {
             let (_, numbers) = client.call(&["ZRANGEBYSCORE", key, &low, "+inf"]).ok()?;
@@ -148,21 +247,34 @@ impl Shards {
     }
 }
 
+fn empty_server(host: &Host, port: u16, release: Release, programs: &Programs) -> Server {
+    let databases = if release == Release::Valkey9 {
+        "cluster-databases 4\n"
+    } else {
+        ""
+    };
+    let options = format!(
+        "cluster-enabled yes\ncluster-node-timeout {TIMEOUT_MS}\ncluster-allow-replica-migration no\nappendonly yes\n\
+         repl-diskless-sync-delay 0\n{databases}"
+    );
+    Server::new(host, port, release, &Access::default(), programs, &options)
+}
+
 /// Follows `MOVED` and `ASK`, and asks the next server after a failure.
 pub(crate) struct ShardClient {
-    addresses: Vec<SocketAddr>,
+    known: Arc<Mutex<Vec<SocketAddr>>>,
+    next: SocketAddr,
 }
 
 impl ShardClient {
-    pub(crate) fn new(addresses: Vec<SocketAddr>) -> Self {
-        Self { addresses }
-    }
-
     /// Who has replied, and what.
     fn call(&mut self, words: &[&str]) -> Result<(SocketAddr, Value), String> {
         let mut error = String::new();
-        for _ in 0..=self.addresses.len() {
-            let address = self.addresses[0];
+        let addresses = self.known.lock().unwrap().clone();
+        let mut at = addresses.iter().position(|address| *address == self.next).unwrap_or(0);
+        for _ in 0..=addresses.len() {
+            let address = addresses[at];
+            self.next = address;
             let call = |mut client: Client| {
                 if error.starts_with("ASK ") {
                     client.try_call(&["ASKING"])?;
@@ -175,8 +287,8 @@ impl ShardClient {
                 Err(error) => error.to_string(),
             };
             let moved = error.split(' ').nth(2).and_then(|address| address.parse().ok());
-            let next = self.addresses.iter().position(|address| Some(*address) == moved);
-            self.addresses.rotate_left(next.unwrap_or(1));
+            let next = addresses.iter().position(|address| Some(*address) == moved);
+            at = next.unwrap_or((at + 1) % addresses.len());
         }
         Err(error)
     }
@@ -187,7 +299,7 @@ impl ShardClient {
             let text = number.to_string();
             match self.call(&["ZADD", key, &text, &text]) {
                 Ok((address, _)) => book.note(number, address, Outcome::Acknowledged, String::new()),
-                Err(error) => book.note(number, self.addresses[0], Outcome::Unknown, error),
+                Err(error) => book.note(number, self.next, Outcome::Unknown, error),
             }
             last(PACE_MS);
         }

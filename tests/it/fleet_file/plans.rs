@@ -112,6 +112,7 @@ impl Cluster {
             request,
             &FleetPlanInput {
                 seeds: &BTreeMap::new(),
+                cluster_nodes: &BTreeMap::new(),
                 joined: &BTreeMap::new(),
                 keepers: &[],
                 wall: Timestamp(1),

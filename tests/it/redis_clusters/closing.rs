@@ -1,6 +1,6 @@
 //! `close`: slots that another program has left open, in each state.
 
-use super::{NAME, Server, Shards, atomic_programs, expect, wait_finding, watcher, with_each_release};
+use super::{NAME, Server, Shards, atomic_programs, expect, wait_finding, wait_well, watcher, with_each_release};
 
 const CLOSE: [&str; 4] = ["redis-cluster", "close", NAME, "--yes"];
 
@@ -99,6 +99,20 @@ fn slots_are_closed_wherever_a_migration_has_stopped() {
             let goes_on = name == "only given" && atomic_programs().contains(program);
             assert_eq!(slot.keys(), if goes_on { [0, 10] } else { keys }, "{name}");
         }
+    });
+}
+
+#[test]
+fn a_slot_with_a_key_too_large_to_move_is_closed_at_its_owner() {
+    with_each_release(|lab, program| {
+        let shards = Shards::start(lab, program, Shards::THREE, &[]);
+        let (node, slot) = (watcher(lab, &shards, ""), Slot::all(&shards).next().unwrap());
+        slot.from
+            .call(&["SETRANGE", &format!("{}large", slot.tag), &(24 << 20).to_string(), "x"]);
+        slot.open(4);
+        expect(&node, &CLOSE, 0, "the slots are closed");
+        assert_eq!(slot.keys(), [11, 0]);
+        wait_well(&node, 6);
     });
 }
 

@@ -78,6 +78,29 @@ impl Server {
         self.process.take().expect("it runs").kill();
     }
 
+    /// Starts it again without its files, so under a new id.
+    pub(super) fn restart_wiped(&mut self) {
+        fs::remove_file(self.folder.join("nodes.conf")).unwrap();
+        self.restart();
+    }
+
+    /// The reply to a request in a database.
+    pub(super) fn call_in(&self, database: usize, words: &[&str]) -> Value {
+        let mut client = Client::reach(self.address, SOON).unwrap();
+        assert!(client.call(&["SELECT", &database.to_string()]).is_ok());
+        client.call(words)
+    }
+
+    /// A number in its INFO.
+    pub(super) fn figure(&self, name: &str) -> usize {
+        let info = self.call(&["INFO"]);
+        let value = info
+            .text()
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        value.unwrap().parse().unwrap()
+    }
+
     pub(super) fn is_running(&self) -> bool {
         self.process.is_some()
     }

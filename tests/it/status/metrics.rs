@@ -129,6 +129,7 @@ fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     };
     let carts = AppliedRedisCluster {
         begins: None,
+        options: Default::default(),
         on: 0,
         config: Some(RedisClusterConfig::default()),
         nodes: Some(BTreeMap::new()),

@@ -616,6 +616,7 @@ impl TranscriptNode {
     fn fleet(&mut self, request: &FleetRequest) -> Result<WriteReply, WriteError> {
         let around = FleetPlanInput {
             seeds: &BTreeMap::new(),
+            cluster_nodes: &BTreeMap::new(),
             joined: &BTreeMap::new(),
             keepers: &[],
             wall: self.wall,

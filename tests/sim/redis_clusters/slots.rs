@@ -247,7 +247,7 @@ impl World {
                     server.keys_in(number(slot)).into_iter().map(name),
                 )));
             }
-            ["MEMORY", "USAGE", name] => {
+            ["MEMORY", "USAGE", name, ..] => {
                 let bytes = self.slots.bytes.get(&key(name)?.0).map_or(100, |bytes| *bytes as i64);
                 return Some(count(name).map_or(Reply::Null, |_| Reply::Integer(bytes)));
             }

@@ -1,13 +1,16 @@
 //! CFG REDIS-CLUSTER: moves a primary of a Redis Cluster, replaces a node, recovers from a lost
-//! majority, or moves slots.
+//! majority or shard, removes nodes and spares, or moves slots.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, BalanceMetric, RedisCluster, RedisClusterName};
+use cfgserver_model::{
+    Address, BalanceMetric, MigrationOptions, MigrationRate, RedisCluster, RedisClusterName, is_default,
+};
 use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
+use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
 use cfgserver_state::sentinel::errors;
 
 use super::author::next_reason;
@@ -17,7 +20,7 @@ use super::{Effect, Session};
 use crate::view::View;
 
 /// `PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|
-/// RESHARD <name> [BY MEMORY|LOAD] [REASON <text>] [CHECK]`
+/// RESHARD <name> [BY MEMORY|LOAD] [RATE <size>] [KEY-BY-KEY]|ABANDON <ip:port>|FORGET <ip:port>|<name>|RELEASE <ip:port> [REASON <text>] [CHECK]`
 pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     require_trusted_client(session)?;
     let shape = || errors::subcommand_syntax("CFG", &args[1]);
@@ -30,8 +33,15 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
         b"takeover" => (named(view, subject)?, ClusterAction::Takeover { at: BTreeSet::new() }),
         b"close" => (named(view, subject)?, ClusterAction::Close { keep: None }),
         b"reshard" => (named(view, subject)?, ClusterAction::Reshard(BalanceMetric::Memory)),
+        b"abandon" => node(view, subject).map(|(name, node)| (name, ClusterAction::Abandon(node)))?,
+        b"forget" if cluster_named(view, subject).is_none() && subject.contains(&b':') => {
+            node(view, subject).map(|(name, node)| (name, ClusterAction::Forget(Some(node))))?
+        }
+        b"forget" => (named(view, subject)?, ClusterAction::Forget(None)),
+        b"release" => spare(view, subject).map(|(name, spare)| (name, ClusterAction::Release(spare)))?,
         _ => return Err(shape()),
     };
+    let mut migration = MigrationOptions::default();
     let (mut reason, mut check, mut words) = (String::new(), false, options.iter());
     while let Some(word) = words.next() {
         match (word.to_ascii_lowercase().as_slice(), &mut action) {
@@ -46,11 +56,29 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
                     _ => return Err(shape()),
                 };
             }
+            (b"key-by-key", ClusterAction::Reshard(_)) => migration.key_by_key = true,
+            (b"rate", ClusterAction::Reshard(_)) => {
+                let rate = String::from_utf8_lossy(words.next().ok_or_else(shape)?).parse::<MigrationRate>();
+                migration.rate = Some(rate.map_err(|why| errors::refused(format_args!("{why}")))?);
+            }
             (b"at", ClusterAction::Takeover { at }) if at.len() < RedisCluster::NODES_MAX => {
                 at.insert(address(words.next().ok_or_else(shape)?)?);
             }
             _ => return Err(shape()),
         }
+    }
+    if let (ClusterAction::Reshard(by), false) = (&action, is_default(&migration)) {
+        action = ClusterAction::ReshardWith(*by, migration);
+    }
+    let is_new = matches!(
+        action,
+        ClusterAction::ReshardWith(..)
+            | ClusterAction::Abandon(_)
+            | ClusterAction::Forget(_)
+            | ClusterAction::Release(_)
+    );
+    if is_new && view.state.header().level < CLUSTER_REPAIRS_LEVEL {
+        return Err(errors::refused(format_args!("this needs version 0.5.0 on all nodes")));
     }
     let request = ClusterRequest {
         name,
@@ -69,6 +97,15 @@ fn node(view: &View<'_>, text: &[u8]) -> Result<(RedisClusterName, Address), Rep
             "{address} is no node of a Redis Cluster of the fleet file"
         ))
     };
+    Ok((cluster.ok_or_else(unknown)?.name.clone(), address))
+}
+
+fn spare(view: &View<'_>, text: &[u8]) -> Result<(RedisClusterName, Address), Reply> {
+    let address = address(text)?;
+    let clusters = view.state.redis_clusters();
+    let having = clusters.filter(|cluster| cluster.spares().any(|spare| spare == address));
+    let cluster = having.min_by_key(|cluster| cluster.config.spares.contains(&address));
+    let unknown = || errors::refused(format_args!("{address} is no spare of a Redis Cluster"));
     Ok((cluster.ok_or_else(unknown)?.name.clone(), address))
 }
 

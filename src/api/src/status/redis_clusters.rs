@@ -1,6 +1,7 @@
 //! Detailed status of one Redis Cluster, and its summary in the fleet status. Field names and
 //! meanings are a stable JSON interface.
 
+mod data;
 mod findings;
 mod places;
 mod slots;
@@ -134,7 +135,7 @@ impl RedisClusterStatus {
             let key = |row: &ClusterNodeRow| (row.shard.is_none(), row.shard, !row.is_primary);
             key(one).cmp(&key(other)).then_with(|| one.address.cmp(&other.address))
         });
-        let spares = cluster.spares().map(|address| SpareRow {
+        let spares = input.spares().into_iter().map(|address| SpareRow {
             address: address.to_string(),
             zone: zones.of_ip(address.ip).to_owned(),
             unfit: spare_blocker(&input, address, None).unwrap_or_default(),

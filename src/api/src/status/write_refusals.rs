@@ -31,7 +31,7 @@ fn read_only(sources: &StatusInput<'_>, group: &Group, primary: &Sighting) -> Op
     (group.failover.is_none() && seen_ms < switched_ms).then(|| format!("READONLY: it is a replica of {follows}"))
 }
 
-fn in_words(refusal: WriteRefusal) -> String {
+pub(super) fn in_words(refusal: WriteRefusal) -> String {
     match refusal {
         WriteRefusal::Memory { used, limit } => format!(
             "OOM: {} of maxmemory are used, and nothing can be evicted",

@@ -6,6 +6,7 @@ mod drain;
 mod failover;
 mod joined;
 mod options;
+mod progress_bar;
 mod redis_cluster;
 mod region;
 mod run;
@@ -21,8 +22,9 @@ pub use options::{
 };
 pub(super) use redis_cluster::wait_for_shape;
 pub use redis_cluster::{
-    CloseOptions, ClusterTakeoverOptions, PromoteOptions, REDIS_CLUSTER_HELP, ReplaceOptions, ReshardOptions, close,
-    promote, recover, replace, reshard,
+    AbandonOptions, CloseOptions, ClusterTakeoverOptions, ForgetNodeOptions, PromoteOptions, REDIS_CLUSTER_HELP,
+    ReleaseOptions, ReplaceOptions, ReshardOptions, abandon, close, forget_node, promote, recover, release, replace,
+    reshard,
 };
 pub use region::{balance, go_home, switch, take_over};
 pub(super) use run::{ProgressPrinter, remaining_work};

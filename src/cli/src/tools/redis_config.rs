@@ -78,7 +78,10 @@ fn settable() -> String {
             false => format!("{} (also called {})", row.kind, row.wire_name),
         }),
     ];
-    let rows: Vec<&RedisSetting> = redis_settings::TABLE.iter().collect();
+    let rows: Vec<&RedisSetting> = redis_settings::TABLE
+        .iter()
+        .chain(redis_settings::CLUSTER_TABLE)
+        .collect();
     table(columns, &rows, PlanDetail::Full, usize::MAX, "", 0)
 }
 
@@ -205,7 +208,10 @@ save       3600 1 300 100        399
                 assert!(line.contains(part), "{line}: {part}");
             }
         }
-        assert_eq!(text.lines().count(), redis_settings::TABLE.len() + 1);
+        assert_eq!(
+            text.lines().count(),
+            redis_settings::TABLE.len() + redis_settings::CLUSTER_TABLE.len() + 1
+        );
         let manual = include_str!("../../../../docs/redis-settings.md");
         assert!(
             manual.contains("cfgserver config --list"),

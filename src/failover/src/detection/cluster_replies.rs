@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::truncate;
 use cfgserver_model::{
-    Address, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, DurationMs, FailureFlag, NodeLine, RedisCluster,
-    SlotMark, Slots,
+    Address, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, DurationMs, FailureFlag, HostName, HostPort,
+    NodeLine, RedisCluster, SlotMark, Slots,
 };
 
 /// Maximum number of bytes of an unparsable line quoted in an error.
@@ -63,7 +63,7 @@ pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ClusterNodesError>
 fn read_line(text: &str) -> Option<ParsedNodeLine> {
     let mut words = text.split_ascii_whitespace();
     let id = ClusterNodeId::new(words.next()?)?;
-    let (address, bus_port) = read_place(words.next()?)?;
+    let (address, name, bus_port) = read_place(words.next()?)?;
     let flags: Vec<&str> = words.next()?.split(',').collect();
     let has = |flag: &str| flags.contains(&flag);
     let primary = match words.next()? {
@@ -86,6 +86,7 @@ fn read_line(text: &str) -> Option<ParsedNodeLine> {
     };
     let node = NodeLine {
         address,
+        name,
         bus_port,
         primary,
         epoch,
@@ -102,16 +103,20 @@ fn read_line(text: &str) -> Option<ParsedNodeLine> {
 }
 
 /// Parses `ip:port@bus`. IPv6 addresses have no brackets, and a node that has not met another one
-/// does not know its own IP.
-fn read_place(word: &str) -> Option<(Option<Address>, Option<u16>)> {
+/// does not know its own IP. `cluster-announce-ip` may put a host name in place of the IP.
+fn read_place(word: &str) -> Option<(Option<Address>, Option<HostPort>, Option<u16>)> {
     let place = word.split(',').next()?;
     let (place, bus_port) = match place.split_once('@') {
         Some((place, port)) => (place, Some(port.parse().ok()?)),
         None => (place, None),
     };
     let (ip, port) = place.rsplit_once(':')?;
-    port.parse::<u16>().ok()?;
-    Some((Address::parse(ip, port).ok(), bus_port))
+    let name = HostPort {
+        host: ip.to_owned(),
+        port: port.parse().ok()?,
+    };
+    let is_name = name.ip().is_none() && HostName::new(ip).is_ok();
+    Some((Address::parse(ip, port).ok(), is_name.then_some(name), bus_port))
 }
 
 /// Parses a migrating (`slot->-id]`) or importing (`slot-<-id]`) mark.
@@ -148,10 +153,15 @@ pub fn parse_cluster_info(text: &str) -> Option<ClusterInfo> {
     has_state.then_some(info)
 }
 
-/// Parses the reply to `CONFIG GET cluster-*`. An error reply leaves all settings unknown.
-pub fn parse_cluster_settings(reply: &Reply) -> ClusterSettings {
-    let text = |name: &str| reply.value(name)?.as_text();
-    let number = |name: &str| text(name)?.parse().ok();
+/// The patterns for `CONFIG GET` that [`parse_cluster_settings`] needs. Redis 6 takes one at a time.
+pub const CLUSTER_SETTING_PATTERNS: [&str; 6] =
+    ["cluster-*", "min-slaves-*", "save", "tls-cluster", "tls-port", "port"];
+
+/// Parses the replies to `CONFIG GET`. An error reply leaves its settings unknown.
+pub fn parse_cluster_settings(replies: &[Reply]) -> ClusterSettings {
+    let text = |name: &str| replies.iter().find_map(|reply| reply.value(name)?.as_text());
+    let number = |name: &str| text(name)?.parse::<u64>().ok();
+    let port = |name: &str| text(name)?.parse().ok().filter(|port| *port > 0);
     let flag = |name: &str| text(name).map(|value| value == "yes");
     ClusterSettings {
         node_timeout_ms: number("cluster-node-timeout"),
@@ -159,6 +169,14 @@ pub fn parse_cluster_settings(reply: &Reply) -> ClusterSettings {
         allow_replica_migration: flag("cluster-allow-replica-migration"),
         require_full_coverage: flag("cluster-require-full-coverage"),
         replica_no_failover: flag("cluster-replica-no-failover").or_else(|| flag("cluster-slave-no-failover")),
+        databases: text("cluster-databases").and_then(|text| text.parse().ok()),
+        min_replicas_to_write: number("min-slaves-to-write")
+            .filter(|_| number("min-slaves-max-lag") != Some(0))
+            .unwrap_or(0),
+        has_save_points: text("save").map(|points| !points.is_empty()),
+        tls_cluster: flag("tls-cluster"),
+        port: port("port"),
+        tls_port: port("tls-port"),
     }
 }
 

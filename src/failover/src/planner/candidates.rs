@@ -2,6 +2,7 @@
 
 pub(super) mod eligibility;
 mod home;
+pub(super) mod joining;
 pub(super) mod leading;
 pub(super) mod local_candidates;
 pub(super) mod promotion_risk;

@@ -76,6 +76,15 @@ pub(super) async fn refusal(context: &dyn LeaderContext, group: JoinTarget<'_>, 
     try_admission(context, group, newcomer, group.primary).await.ok()?.err()
 }
 
+/// Whether the primary answers, but does not show its ACL users to the nodes.
+pub(super) async fn hides_users(context: &dyn LeaderContext, login: InstanceConnectInfo) -> bool {
+    let replies = context
+        .links()
+        .ask(login, vec![request(["ACL", "LIST"])], QUERY_TIMEOUT)
+        .await;
+    matches!(replies.as_deref(), Ok([Reply::Error(why)]) if why.starts_with("NOPERM"))
+}
+
 /// Checks whether an instance can join. The outer error means that an instance could not be
 /// queried; the inner one is the blocker.
 async fn try_admission(

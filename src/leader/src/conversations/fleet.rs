@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::needs_upgrade;
+use cfgserver_model::resp::{self, Reply};
 use cfgserver_model::{
     Address, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo, InstanceInfo, RedisClusterName,
     RequestedBy, Term,
@@ -15,6 +16,7 @@ use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, FleetChange, State};
 
 use super::redis_clusters::query_seeds;
+use super::visits::read_info;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::rollout::{due_for_settings, read_settings, refresh_settings};
 use crate::conversations::{
@@ -80,6 +82,8 @@ struct PlanQueryResults {
     settings: BTreeMap<Address, ObservedSettings>,
     /// Replies of each Redis Cluster's seeds.
     seeds: BTreeMap<RedisClusterName, SeedDiscovery>,
+    /// The settings of the nodes and spares of Redis Clusters.
+    cluster_nodes: BTreeMap<Address, InstancePlanInfo>,
     /// The instances of pools that are to be joined.
     joined: BTreeMap<Address, Result<JoinedInstance, String>>,
 }
@@ -92,13 +96,15 @@ async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &F
     let joining = joining.map(|(group, address)| (group.clone(), address)).collect();
     let mut members = instance_changes::ask(context, joining).await;
     members.newcomers.append(&mut of_new_groups);
+    let seeds = query_seeds(context, state, request).await;
     PlanQueryResults {
+        cluster_nodes: ask_cluster_nodes(context, state, request, &seeds).await,
         info,
         members,
         samples: sample_keys(context, state, request).await,
         sentinels: ask_for_sentinels(context, state, request).await,
         settings: settings_of_new_groups(context, state, request).await,
-        seeds: query_seeds(context, state, request).await,
+        seeds,
         joined: super::joined::ask_instances(context, state, request).await,
     }
 }
@@ -155,6 +161,7 @@ fn make_plan(
         client_lists: &|pool| context.registry().for_term(term, context.now()).allowlist_support(pool),
         sentinels: &replies.sentinels,
         seeds: &replies.seeds,
+        cluster_nodes: &replies.cluster_nodes,
         joined: &replies.joined,
         keepers: &keepers,
         instance: &instance,
@@ -205,6 +212,40 @@ async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, req
         .collect();
     groups.into_iter().for_each(|group| context.request_info(group));
     refresh_settings(context, due, MAX_CONCURRENT_QUERIES).await;
+}
+
+/// Reads the current values of the file's Redis settings from the nodes and spares of Redis Clusters.
+async fn ask_cluster_nodes(
+    context: &dyn LeaderContext,
+    state: &State,
+    request: &FleetRequest,
+    seeds: &BTreeMap<RedisClusterName, SeedDiscovery>,
+) -> BTreeMap<Address, InstancePlanInfo> {
+    let nodes = fleet::cluster_nodes_to_query(state, request, seeds).into_iter();
+    let asked = nodes.map(|(login, wanted)| async move {
+        let address = login.address;
+        let settings = read_settings(context, login.clone(), &wanted).await;
+        context.redis_settings().put(address, settings.clone(), context.now());
+        let info = context
+            .links()
+            .ask(login, vec![resp::request(["INFO"])], QUERY_TIMEOUT)
+            .await;
+        let info = info.unwrap_or_default().pop();
+        let memory = read_info(info.as_ref())
+            .ok()
+            .map(|info| (info.memory.used, info.memory.limit));
+        let found = InstancePlanInfo {
+            settings: Some(settings),
+            memory,
+            info: info
+                .as_ref()
+                .and_then(Reply::as_text)
+                .map(|text| text.as_bytes().into()),
+            ..InstancePlanInfo::default()
+        };
+        (address, found)
+    });
+    all(asked).await
 }
 
 /// Reads the current values of the file's Redis settings from the instances of new groups.

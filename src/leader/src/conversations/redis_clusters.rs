@@ -7,13 +7,14 @@
 //! requests    handles operator requests
 //! seeds       discovers Redis Clusters from the seeds of a fleet file
 //! slot_run    runs slot jobs, using slot_views (each primary's view of a slot),
-//!             slot_keys (MIGRATE), sizes, and calls (cached connections)
+//!             slot_keys (MIGRATE), slot_verify, sizes, key_counts, and calls (cached connections)
 //! survey      finds the largest and hottest slots, for the status
 //! ```
 //!
 //! `cfgserver_redis_cluster` decides which step is next.
 
 mod calls;
+mod key_counts;
 mod orders;
 mod questions;
 mod requests;
@@ -21,6 +22,7 @@ mod seeds;
 mod sizes;
 mod slot_keys;
 mod slot_run;
+mod slot_verify;
 mod slot_views;
 mod survey;
 mod watch;

@@ -134,10 +134,7 @@ pub(super) fn due_for_settings(
     wanted: &dyn Fn(&Group) -> DesiredSettings,
     age_max: DurationMs,
 ) -> DueInstances {
-    let due = context.redis_settings().due(state, wanted, age_max, context.now());
-    let login =
-        |(address, group, wanted): (_, &Arc<Group>, _)| (InstanceConnectInfo::new(address, &group.config), wanted);
-    due.into_iter().map(login).collect()
+    context.redis_settings().due(state, wanted, age_max, context.now())
 }
 
 /// Queries the instances' settings, `number` instances at a time, and caches the results.

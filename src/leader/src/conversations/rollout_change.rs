@@ -2,7 +2,6 @@
 //! which they were read.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,20 +10,20 @@ use cfgserver_model::redis_settings::{
     DISRUPTIVE_SETTINGS, SettingDisruption, disruptions_from_replies, new_disruptions,
 };
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, Group, GroupId, InstanceConnectInfo, InstanceInfo, Revision, RunId, Term};
+use cfgserver_model::{Address, InstanceConnectInfo, InstanceInfo, Revision, RunId, Term};
 use cfgserver_state::State;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::{info, warn};
 
 use crate::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
-use crate::conversations::standing::open_beside;
+use crate::conversations::standing::{may_send_orders_to, open_beside};
 use crate::conversations::{
     Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, Request, may_send_orders,
 };
 use crate::rollout::{
-    DesiredSettings, ObservedSettings, RolloutEngine, SettingMismatch, SettingsUpdateResult, desired_settings,
-    instances, may_change,
+    DesiredSettings, ObservedSettings, RolloutEngine, RolloutTarget, SettingMismatch, SettingsUpdateResult,
+    desired_settings, may_change,
 };
 
 /// Timeout for a settings change. `CONFIG REWRITE` may wait for a slow disk.
@@ -37,17 +36,17 @@ pub(super) async fn change_groups(
     term: Term,
     engine: &mut RolloutEngine,
     state: &State,
-    groups: &[GroupId],
+    groups: &[RolloutTarget],
 ) {
     let Some(begun) = state.rollout().map(|rollout| rollout.begun) else {
         return;
     };
     let failed = &AtomicBool::new(false);
-    let groups = groups.iter().filter_map(|id| state.group(*id));
     let mut changing: FuturesUnordered<_> = groups
+        .iter()
         .map(|group| async move {
             let mut results = Vec::new();
-            for address in instances(group) {
+            for address in group.instances() {
                 if failed.load(Ordering::Relaxed) {
                     break;
                 }
@@ -79,7 +78,7 @@ struct InstanceSettingsUpdate<'a> {
     context: &'a dyn LeaderContext,
     term: Term,
     begun: Revision,
-    group: &'a Arc<Group>,
+    group: &'a RolloutTarget,
     address: Address,
 }
 
@@ -88,7 +87,7 @@ impl InstanceSettingsUpdate<'_> {
     async fn carry_out(&self) -> Option<SettingsUpdateResult> {
         let (context, group, address) = (self.context, self.group, self.address);
         let state = context.state();
-        let wanted = desired_settings(&state, group);
+        let wanted = group.desired(&|group| desired_settings(&state, group));
         let rollout = state.rollout();
         let is_unsaved = rollout.is_some_and(|rollout| rollout.unsaved.contains(&address));
         let unsure = rollout.map(|rollout| rollout.wanted.unsure.clone()).unwrap_or_default();
@@ -97,21 +96,25 @@ impl InstanceSettingsUpdate<'_> {
         if !is_unsaved && known.is_none_or(|known| lacks(&known).is_empty()) {
             return None;
         }
-        if !may_send_orders(context, group).await {
+        let login = self.login();
+        let may_send = match group {
+            RolloutTarget::Group(group) => may_send_orders(context, group).await,
+            RolloutTarget::Shard(..) => may_send_orders_to(context, || vec![login.clone()]).await,
+        };
+        if !may_send {
             return Some(SettingsUpdateResult::NotSent);
         }
-        let login = InstanceConnectInfo::new(address, &group.config);
         let mut connection = match open_beside(context, (login, self.term), QUERY_TIMEOUT).await {
             Ok(connection) => connection,
             Err(error) => return Some(self.unreachable(unanswered(&error))),
         };
         // One that is not on record yet may be a stranger at this address.
-        let recorded = group.members.get(&address).and_then(|member| member.run_id.as_ref());
-        let Some(process) = recorded.filter(|recorded| **recorded == connection.last_info().run_id) else {
+        let process = &connection.last_info().run_id.clone();
+        if !group.owns_process(&state, context.sightings(), address, process) {
             return Some(self.unreachable(ObservedSettings::Unreachable(QueryError::other(
                 "another process runs there now",
             ))));
-        };
+        }
         let connection = connection.as_mut();
         let seen = match self.read(connection, &wanted).await {
             Ok(seen) => seen,
@@ -127,10 +130,10 @@ impl InstanceSettingsUpdate<'_> {
             .map(|one| (one.setting.wire_name.to_owned(), one.desired.clone()));
         let settings: Vec<(String, String)> = settings.collect();
         let before = self.stopped().await;
-        info!(target: "cfgserver::control", group = %group.name, %address, ?settings, "order to change settings");
+        info!(target: "cfgserver::control", group = %group.name(), %address, ?settings, "order to change settings");
         let result = self.change(connection, process, &settings).await;
         if let Err(error) = &result {
-            warn!(target: "cfgserver::control", group = %group.name, %address, %error, "settings not changed");
+            warn!(target: "cfgserver::control", group = %group.name(), %address, %error, "settings not changed");
         }
         let saved = match result {
             Ok(saved) => saved,
@@ -157,6 +160,10 @@ impl InstanceSettingsUpdate<'_> {
         })
     }
 
+    fn login(&self) -> InstanceConnectInfo {
+        self.group.login(&self.context.state(), self.address)
+    }
+
     /// Reads the instance's settings on the connection that is used to change them.
     async fn read(
         &self,
@@ -176,12 +183,13 @@ impl InstanceSettingsUpdate<'_> {
     ) -> Result<Result<(), String>, OrderError> {
         let context = self.context;
         let is_wanted = |state: &State, _: &InstanceInfo| {
-            // It may have left its group, or be quarantined, since the step was planned.
-            let group = state.group(self.group.id);
-            let is_ours = group.is_some_and(|group| instances(group).contains(&self.address));
-            let foreign = context.sightings().foreign_sentinels(self.group.id, context.now());
-            let wall = context.times().wall;
-            is_ours && may_change(state, self.begun, self.group, foreign.first().copied(), wall)
+            let times = (context.now(), context.times().wall);
+            may_change(
+                (state, context.sightings()),
+                self.begun,
+                (self.group, self.address),
+                times,
+            )
         };
         let fence = Fence {
             context,
@@ -197,8 +205,7 @@ impl InstanceSettingsUpdate<'_> {
     async fn stopped(&self) -> BTreeSet<SettingDisruption> {
         let settings = DISRUPTIVE_SETTINGS.iter().map(|name| request(["CONFIG", "GET", name]));
         let requests: Vec<Request> = std::iter::once(request(["INFO"])).chain(settings).collect();
-        let login = InstanceConnectInfo::new(self.address, &self.group.config);
-        let replies = self.context.links().ask(login, requests, QUERY_TIMEOUT).await;
+        let replies = self.context.links().ask(self.login(), requests, QUERY_TIMEOUT).await;
         match replies.map_err(QueryError::from) {
             Ok(replies) => disruptions_from_replies(&replies),
             Err(error) if error.kind == QueryErrorKind::Full => BTreeSet::from([SettingDisruption::Clients]),
@@ -223,7 +230,7 @@ impl InstanceSettingsUpdate<'_> {
         if let Ok(seen) = self.read(connection, wanted).await {
             self.know(seen);
         }
-        let (group, address) = (&self.group.name, self.address);
+        let (group, address) = (self.group.name(), self.address);
         warn!(target: "cfgserver::control", %group, %address, ?stop, ?restored, "clients were refused after a change of settings");
         let [refuses, _] = stop.verbs();
         let what = stop.description();

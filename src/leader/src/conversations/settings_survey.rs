@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use cfgserver_model::InstanceConnectInfo;
 use cfgserver_model::resp::request;
 
 use crate::conversations::rollout::with_rollout_view;
 use crate::conversations::settings::pairs;
 use crate::conversations::{LeaderContext, all};
-use crate::rollout::{ConfigSurvey, FleetConfig, SettingsReport, SurveyedInstance, instances};
+use crate::rollout::{ConfigSurvey, FleetConfig, RolloutTarget, SettingsReport, SurveyedInstance};
 
 /// Timeout for reading all settings of an instance.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,16 +20,22 @@ pub fn report_settings(context: &dyn LeaderContext) -> SettingsReport {
 /// Queries all instances for the settings that match a pattern.
 pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> FleetConfig {
     let state = context.state();
-    let places = state.groups().flat_map(|group| {
-        let place = |address| {
-            let place = SurveyedInstance {
-                address,
-                group: group.name.clone(),
+    // The nodes of a Redis Cluster differ from groups by design, so they count only if the fleet file has settings for them.
+    let is_surveyed =
+        |group: &RolloutTarget| !matches!(group, RolloutTarget::Shard(cluster, _) if cluster.config.redis.is_empty());
+    let places = RolloutTarget::all(&state)
+        .into_iter()
+        .filter(is_surveyed)
+        .flat_map(|group| {
+            let place = |address| {
+                let place = SurveyedInstance {
+                    address,
+                    group: group.name(),
+                };
+                (place, group.login(&state, address))
             };
-            (place, InstanceConnectInfo::new(address, &group.config))
-        };
-        instances(group).into_iter().map(place)
-    });
+            Vec::from_iter(group.instances().into_iter().map(place))
+        });
     let asked = places.map(|(place, login)| async move {
         let asked = vec![request(["CONFIG", "GET", pattern])];
         (place, context.links().ask(login, asked, READ_TIMEOUT).await)

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cfgserver_failover::planner::weaker_settings;
 use cfgserver_model::pools::SplitStage;
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, Group, ValueChange};
@@ -156,6 +157,20 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
                 switches: leaving.contains(&group.primary),
             });
             draft.change.members.insert(group.name.clone(), new);
+            for address in &joining {
+                let own = draft
+                    .input
+                    .joining_instances
+                    .get(address)
+                    .and_then(|found| found.as_ref().ok());
+                let both = own.zip(data.info.as_deref());
+                let weaker = both.map(|(own, primary)| weaker_settings((&own.info, None), (primary, None)));
+                let weaker = weaker
+                    .filter(|weaker| !weaker.is_empty())
+                    .map(|weaker| weaker.join(", "));
+                let line = weaker.map(|weaker| format!("{address} {weaker}, unlike the primary of {}.", group.name));
+                draft.plan.mind.extend(line);
+            }
         }
         Err(MembershipBlockers { mut lines, with_keys }) => {
             lines.push("Correct the address or the instance.".to_owned());

@@ -55,6 +55,8 @@ pub struct FleetPlanInput<'a> {
     pub sentinels: &'a BTreeMap<Address, ObservedSentinels>,
     /// The seeds of Redis Clusters that are new or have changed.
     pub seeds: &'a BTreeMap<RedisClusterName, SeedDiscovery>,
+    /// The observations of the nodes and spares of Redis Clusters that have Redis settings.
+    pub cluster_nodes: &'a BTreeMap<Address, InstancePlanInfo>,
     /// Query results for the instances of pools that are to be joined.
     pub joined: &'a BTreeMap<Address, Result<JoinedInstance, String>>,
     /// Addresses of the live keepers.
@@ -357,7 +359,9 @@ pub fn plan(state: &State, request: &FleetRequest, around: &FleetPlanInput<'_>) 
     splits::plan(&mut draft, &settings);
     // Their servers stay with the groups that have their keys.
     draft.splits.extend(cancelled);
-    if !request.is_about_settings() {
+    if request.is_about_settings() {
+        redis_clusters::plan_redis_settings(&mut draft);
+    } else {
         pools::plan(&mut draft);
         redis_clusters::plan(&mut draft);
         prune::plan(&mut draft);

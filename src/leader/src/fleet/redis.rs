@@ -8,14 +8,15 @@ use cfgserver_model::redis_settings::{
     new_disruptions,
 };
 use cfgserver_model::text::{count, count_are, count_with_verb, shell};
-use cfgserver_model::{Address, Group, GroupName, SettingOverrides, ValueChange};
+use cfgserver_model::{Address, Group, GroupName, RedisCluster, SettingOverrides, ValueChange};
 use cfgserver_state::{RolloutOptions, SettingSource, State};
 
 use super::RefusalCode;
 use super::effects::abbreviate_names;
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use crate::rollout::{
-    self, DesiredSettings, ObservedSettings, RolloutPermit, SettingMismatch, instances, is_selected, permit_for_group,
+    self, DesiredSettings, ObservedSettings, RolloutPermit, RolloutTarget, SettingMismatch, instances, is_selected,
+    permit_for_group,
 };
 
 /// Memory usage, in percent of `maxmemory`, at which an instance will soon evict keys or refuse
@@ -65,7 +66,11 @@ pub fn settings_to_query(state: &State, request: &super::FleetRequest) -> Desire
         .chain(state.pools().map(|pool| pool.own.as_ref()));
     asked.extend(present.flat_map(|own| own.redis.clone()));
     asked.extend(state.groups().flat_map(|group| group.own.redis.clone()));
-    // The one decides what the other does.
+    with_decisive_settings(asked)
+}
+
+/// Adds the settings that decide what the others do to clients.
+pub(super) fn with_decisive_settings(mut asked: DesiredSettings) -> DesiredSettings {
     let decisive = || DISRUPTIVE_SETTINGS.iter().filter_map(|name| redis_settings::find(name));
     if decisive().any(|setting| asked.contains_key(setting.name)) {
         for setting in decisive() {
@@ -73,6 +78,21 @@ pub fn settings_to_query(state: &State, request: &super::FleetRequest) -> Desire
         }
     }
     asked
+}
+
+/// Returns why a setting is invalid, or not in normal form.
+pub(super) fn abnormal(
+    name: &str,
+    value: &str,
+    check: impl Fn(&str, &str) -> Result<(&'static str, String), String>,
+) -> Option<String> {
+    match check(name, value) {
+        Ok(normal) if normal.0 == name && normal.1 == value => None,
+        Ok((name, value)) => Some(format!(
+            "settings of Redis are sent in their normal form: {name} {value}"
+        )),
+        Err(fault) => Some(fault),
+    }
 }
 
 /// Refuses Redis setting values that are invalid or not in normal form.
@@ -91,10 +111,8 @@ pub(super) fn check(draft: &mut FleetPlanDraft<'_>) {
     let all: Vec<(Vec<String>, &SettingOverrides)> = defaults.chain(pools).chain(groups).collect();
     for (place, own) in all {
         for (name, value) in &own.redis {
-            let fault = match redis_settings::check(name, value) {
-                Ok(normal) if normal == (name.as_str(), value.clone()) => continue,
-                Ok((name, value)) => format!("settings of Redis are sent in their normal form: {name} {value}"),
-                Err(fault) => fault,
+            let Some(fault) = abnormal(name, value, redis_settings::check) else {
+                continue;
             };
             let place: Vec<&dyn std::fmt::Display> = place.iter().map(|part| part as _).collect();
             draft.refuse(RefusalCode::Invalid, &place, vec![fault]);
@@ -196,7 +214,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
             // What its instances do not do now is not known.
             let value = |name: &str| values.get(redis_settings::find(name)?.name).cloned();
             let info = info_of_new_group(group.members.len().saturating_sub(1));
-            minded.note_stops(group, disruptions(&value, info.as_bytes()));
+            minded.note_stops(&group.name, disruptions(&value, info.as_bytes()));
             has_work |= !values.is_empty();
             is_changed |= !values.is_empty();
             for address in instances(group) {
@@ -236,17 +254,20 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
             if differences.is_empty() {
                 continue;
             }
-            minded.changing.insert(group.name.clone());
-            let [stopped, stops] = facts.stops(seen, &values);
-            if !stops.contains(&SettingDisruption::Full) {
-                minded.note_memory(&facts, seen, &values, differences.iter().map(|one| one.setting));
-            }
-            minded.note_stops(group, new_disruptions(&stopped, &stops));
+            minded.note_change(&group.name, &facts, seen, &values, &differences);
             if let RolloutPermit::Refused(reason) = permit_for_group(group, facts.foreign_sentinel, draft.input.wall) {
                 *minded.left_alone.entry(reason).or_default() += 1;
             }
             note_changes(&mut changing, group, &wanted, differences);
         }
+    }
+    let clusters = after.redis_clusters();
+    for cluster in clusters.filter(|cluster| only.is_empty() || only.iter().any(|only| only == cluster.name.as_str())) {
+        let before = draft.state.redis_cluster(cluster.name.as_str());
+        let is_new =
+            !cluster.config.redis.is_empty() && before.is_none_or(|before| before.config.redis != cluster.config.redis);
+        is_changed |= is_new;
+        has_work |= describe_cluster(draft, cluster, &mut minded, &mut sent) || is_new;
     }
     has_work |= !changing.is_empty() || minded.unsaved > 0;
     for ((source, name, to), row) in changing {
@@ -264,6 +285,91 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
     });
 }
 
+/// Adds the changing nodes and spares of a Redis Cluster to the plan. Returns whether there are any.
+fn describe_cluster(
+    draft: &mut FleetPlanDraft<'_>,
+    cluster: &Arc<RedisCluster>,
+    minded: &mut RolloutWarnings,
+    sent: &mut BTreeSet<String>,
+) -> bool {
+    let (state, values) = (draft.state, &cluster.config.redis);
+    let before = state
+        .redis_cluster(cluster.name.as_str())
+        .map(|before| &before.config.redis);
+    let is_new = |name: &&String| before.and_then(|before| before.get(*name)) != values.get(*name);
+    let new = BTreeSet::from_iter(values.keys().filter(is_new).cloned());
+    let mut changing = BTreeMap::<&str, SettingImpact>::new();
+    for shard in RolloutTarget::of_cluster(cluster) {
+        for address in shard.instances() {
+            minded.unsaved += u64::from(
+                state
+                    .rollout()
+                    .is_some_and(|rollout| rollout.unsaved.contains(&address)),
+            );
+            let Some(facts) = draft.input.cluster_nodes.get(&address) else {
+                continue;
+            };
+            let Some(seen @ ObservedSettings::Values(_)) = &facts.settings else {
+                minded.silent.push(address);
+                continue;
+            };
+            let unsure = seen.unsure(values, &new);
+            sent.extend(unsure.iter().map(|one| one.setting.name.to_owned()));
+            let differences = [seen.differences(values), unsure].concat();
+            if differences.is_empty() {
+                continue;
+            }
+            minded.note_change(&shard.name(), facts, seen, values, &differences);
+            if let Some(reason) = state.observe_only_reason(cluster) {
+                *minded.left_alone.entry(reason).or_default() += 1;
+            }
+            for one in differences {
+                let from = one.setting.kind.display_value(&one.current);
+                *changing
+                    .entry(one.setting.name)
+                    .or_default()
+                    .from
+                    .entry(from)
+                    .or_default() += 1;
+            }
+        }
+    }
+    let lines = changing.iter().filter_map(|(name, row)| {
+        Some(FleetPlanLine::ChangeSetting {
+            of: format!("redis cluster {}", cluster.name),
+            value: row.value(redis_settings::find(name)?, values.get(*name)?),
+            note: count_with_verb(row.from.values().sum(), "instance", ["changes", "change"]),
+        })
+    });
+    // A value stands once, and with its instances if it has any.
+    draft.plan.changes.retain_mut(|line| match line {
+        FleetPlanLine::ChangeRedisCluster { name, values } if *name == cluster.name && !values.is_empty() => {
+            values.retain(|value| {
+                value
+                    .name
+                    .strip_prefix("redis.")
+                    .is_none_or(|name| !changing.contains_key(name))
+            });
+            !values.is_empty()
+        }
+        _ => true,
+    });
+    draft.plan.changes.extend(lines);
+    !changing.is_empty()
+}
+
+impl SettingImpact {
+    /// Returns the change from the most frequent current value.
+    fn value(&self, setting: &RedisSetting, to: &str) -> ValueChange {
+        let most = self.from.iter().max_by_key(|(_, instances)| **instances);
+        ValueChange {
+            name: format!("redis.{}", setting.name),
+            from: most.map(|(value, _)| value.clone()).unwrap_or_default(),
+            to: setting.kind.display_value(to),
+        }
+    }
+}
+
 fn put(
     draft: &mut FleetPlanDraft<'_>,
     after: &State,
@@ -275,12 +381,7 @@ fn put(
     let Some(setting) = redis_settings::find(name) else {
         return;
     };
-    let most = row.from.iter().max_by_key(|(_, instances)| **instances);
-    let value = ValueChange {
-        name: format!("redis.{name}"),
-        from: most.map(|(value, _)| value.clone()).unwrap_or_default(),
-        to: setting.kind.display_value(to),
-    };
+    let value = row.value(setting, to);
     if *source == SettingSource::Own {
         let groups = row.groups.into_iter().collect();
         return draft.plan.changes.push(FleetPlanLine::ChangeGroups { groups, value });
@@ -333,9 +434,26 @@ fn keepers(after: &State, of: &SettingSource, setting: &RedisSetting, to: &str) 
 }
 
 impl RolloutWarnings {
-    fn note_stops(&mut self, group: &Group, stops: BTreeSet<SettingDisruption>) {
+    /// Notes what an instance will do to its clients after these changes.
+    fn note_change(
+        &mut self,
+        group: &GroupName,
+        facts: &InstancePlanInfo,
+        seen: &ObservedSettings,
+        values: &DesiredSettings,
+        differences: &[SettingMismatch],
+    ) {
+        self.changing.insert(group.clone());
+        let [stopped, stops] = facts.stops(seen, values);
+        if !stops.contains(&SettingDisruption::Full) {
+            self.note_memory(facts, seen, values, differences.iter().map(|one| one.setting));
+        }
+        self.note_stops(group, new_disruptions(&stopped, &stops));
+    }
+
+    fn note_stops(&mut self, group: &GroupName, stops: BTreeSet<SettingDisruption>) {
         for stop in stops {
-            self.stops.entry(stop).or_default().insert(group.name.clone());
+            self.stops.entry(stop).or_default().insert(group.clone());
         }
     }
 

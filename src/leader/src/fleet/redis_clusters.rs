@@ -6,16 +6,19 @@ use std::sync::Arc;
 
 use cfgserver_model::text::shell;
 use cfgserver_model::{
-    Address, ClockReading, ClusterNodeReport, GroupConfig, GroupMode, HostPort, RedisCluster, RedisClusterConfig,
-    RedisClusterName, RedisClusterSnapshot, SlotGoal, ValueChange, settings,
+    Address, ClockReading, ClusterNodeReport, GroupConfig, GroupMode, HostPort, InstanceConnectInfo, RedisCluster,
+    RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, SlotGoal, SlotOptions, ValueChange, redis_settings,
+    settings,
 };
-use cfgserver_redis_cluster::{ClusterInput, PlannedSlots, spare_blocker};
-use cfgserver_state::{AppliedRedisCluster, State};
+use cfgserver_redis_cluster::{ClusterInput, PlannedSlots, UNREAD_USERS, settings_warning, spare_blocker};
+use cfgserver_state::{AppliedRedisCluster, ClusterClaim, InstanceOwner, State};
 
 use super::RefusalCode;
 use super::plan::{FleetPlanDraft, FleetPlanLine, KeptDrift};
+use super::redis::{abnormal, with_decisive_settings};
 use super::request::FleetRequest;
 use super::settings::{text, with};
+use crate::rollout::DesiredSettings;
 
 /// Prefix of the Redis Cluster sections in a fleet file.
 const SECTION: &str = "redis-clusters";
@@ -29,6 +32,8 @@ pub struct SeedDiscovery {
     pub picture: RedisClusterSnapshot,
     /// The plan for reaching the section's `shards` and `replicas`, if those are new.
     pub reshaping: Option<(SlotGoal, PlannedSlots)>,
+    /// The options of that plan.
+    pub options: SlotOptions,
 }
 
 /// Returns the sections whose seeds must be queried, with their connection settings. Unchanged
@@ -40,7 +45,7 @@ pub fn seeds_to_query<'a>(
 ) -> Vec<(&'a RedisClusterName, RedisClusterConfig, GroupConfig)> {
     let asked = wanted(state, request).filter(|(name, wanted)| {
         let known = state.redis_cluster(name.as_str());
-        request.overwrite || known.is_none_or(|known| known.config != *wanted)
+        request.overwrite || known.is_none_or(|known| known.config != *wanted || known.is_unconfirmed())
     });
     asked
         .map(|(name, wanted)| (name, wanted.clone(), config(request, &wanted)))
@@ -93,8 +98,15 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
             (_, None) => {}
         }
         // A change that was cancelled or given up does not begin again with the next `apply`.
-        if let Some(known) = known.filter(|known| !draft.request.overwrite && known.config.shape == shape) {
-            let values = known.config.differences(&known.current_config()).into_iter();
+        if let Some(known) = known.filter(|_| !draft.request.overwrite) {
+            let (before, mut present) = (known.config.shape, known.current_config());
+            if before.shards != shape.shards {
+                present.shape.shards = before.shards;
+            }
+            if before.replicas != shape.replicas {
+                present.shape.replicas = before.replicas;
+            }
+            let values = known.config.differences(&present).into_iter();
             draft.plan.kept.extend(values.map(|value| KeptDrift {
                 of: format!("redis cluster {name}"),
                 value,
@@ -205,6 +217,11 @@ fn refuse_shared_spares(draft: &mut FleetPlanDraft<'_>) {
 /// a section, but other clients may.
 fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &RedisClusterName, wanted: &RedisClusterConfig) -> bool {
     let mut rows = wanted.settings.iter().map(settings::row);
+    let mut redis = wanted.redis.iter();
+    if let Some(fault) = redis.find_map(|(name, value)| abnormal(name, value, redis_settings::check_for_cluster)) {
+        draft.refuse(RefusalCode::Invalid, &[&SECTION, name, &"redis"], vec![fault]);
+        return false;
+    }
     let foreign = rows.find(|row| !RedisClusterConfig::SETTINGS.contains(&row.name));
     let fault = match (
         foreign,
@@ -270,6 +287,17 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
         .filter(|other| other.name != *name);
     let same = others.find(|other| found.nodes.keys().any(|id| other.nodes.contains_key(id)));
     faults.extend(same.map(|other| format!("the seeds of {name} lead to the Redis Cluster {}", other.name)));
+    let claimed = found.nodes.iter().filter(|_| same.is_none()).find_map(|(id, node)| {
+        let owner = draft.state.other_owner(found, node.address, id)?;
+        matches!(owner, InstanceOwner::RedisCluster(_, ClusterClaim::Node)).then(|| format!("{} {owner}", node.address))
+    });
+    faults.extend(claimed);
+    let unresolved = seen.picture.unresolved_names().next();
+    faults.extend(unresolved.map(|host| {
+        format!(
+            "a node announces the host name {host} (cluster-announce-ip), which the nodes of cfgserver cannot resolve"
+        )
+    }));
     let in_group = found
         .nodes
         .values()
@@ -298,6 +326,7 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
         config: Some(wanted),
         nodes: Some(found.nodes.clone()),
         begins: reshape(draft, seen),
+        options: seen.options,
     };
     draft.change.redis_clusters.insert(name.clone(), applied);
 }
@@ -305,7 +334,12 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
 fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisClusterConfig, seen: &SeedDiscovery) {
     let (name, found) = (&known.name, &seen.cluster.nodes);
     let is_another = !found.is_empty() && !found.keys().any(|id| known.nodes.contains_key(id));
-    if is_another && draft.request.overwrite {
+    // Most nodes may have been replaced since a backup, or while cfgserver did not run.
+    let is_outdated = !found.is_empty() && !known.is_known_by(|id| found.contains_key(id));
+    let is_named_anew = known.is_unconfirmed() && known.config.seeds != wanted.seeds;
+    if is_outdated && (draft.request.overwrite || is_named_anew) && known.work.slots.is_none()
+        || is_another && draft.request.overwrite
+    {
         return new(draft, wanted, seen, known.changed);
     }
     let is_reshaped = seen
@@ -338,6 +372,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
         [&known.config, &wanted].map(|one| with(&config(draft.request, &RedisClusterConfig::default()), &one.settings));
     let rows = settings::differing(&before, &after).into_iter();
     values.extend(rows.map(|row| ValueChange::new(row.name, text(row, &before), text(row, &after))));
+    values.extend(redis_changes(&known.config, &wanted));
     let line = (known.config != wanted).then(|| FleetPlanLine::ChangeRedisCluster {
         name: name.clone(),
         values,
@@ -348,8 +383,81 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
         config: Some(wanted),
         nodes: None,
         begins: reshape(draft, seen),
+        options: seen.options,
     };
     draft.change.redis_clusters.insert(name.clone(), applied);
+}
+
+fn redis_changes(before: &RedisClusterConfig, after: &RedisClusterConfig) -> Vec<ValueChange> {
+    let names = BTreeSet::from_iter(before.redis.keys().chain(after.redis.keys()));
+    let change = |name: &String| {
+        let kind = redis_settings::find(name)?.kind;
+        let [from, to] = [before, after].map(|one| one.redis.get(name).map(|value| kind.display_value(value)));
+        (from != to).then(|| {
+            ValueChange::new(
+                &format!("redis.{name}"),
+                from.unwrap_or_default(),
+                to.unwrap_or_default(),
+            )
+        })
+    };
+    names.into_iter().filter_map(change).collect()
+}
+
+/// Plans only the Redis settings of the Redis Clusters that exist, for `--only settings`.
+pub(super) fn plan_redis_settings(draft: &mut FleetPlanDraft<'_>) {
+    let (state, request) = (draft.state, draft.request);
+    for (name, section) in &request.fleet.redis_clusters {
+        let known = state
+            .redis_cluster(name.as_str())
+            .filter(|_| request.covers(name.as_str()));
+        let Some(known) =
+            known.filter(|known| known.config.redis != section.redis && is_possible(draft, name, section))
+        else {
+            continue;
+        };
+        let values = redis_changes(&known.config, section);
+        draft.plan.changes.push(FleetPlanLine::ChangeRedisCluster {
+            name: name.clone(),
+            values,
+        });
+        let applied = AppliedRedisCluster {
+            on: known.changed,
+            config: Some(RedisClusterConfig {
+                redis: section.redis.clone(),
+                ..known.config.clone()
+            }),
+            nodes: None,
+            begins: None,
+            options: SlotOptions::default(),
+        };
+        draft.change.redis_clusters.insert(name.clone(), applied);
+    }
+}
+
+/// Returns the nodes and spares whose Redis settings a plan needs, each with those settings.
+pub fn cluster_nodes_to_query(
+    state: &State,
+    request: &FleetRequest,
+    seeds: &BTreeMap<RedisClusterName, SeedDiscovery>,
+) -> Vec<(InstanceConnectInfo, DesiredSettings)> {
+    let mut nodes = Vec::new();
+    let sections = request.fleet.redis_clusters.iter();
+    for (name, section) in sections.filter(|(name, section)| request.covers(name.as_str()) && !section.redis.is_empty())
+    {
+        let (seen, known) = (seeds.get(name), state.redis_cluster(name.as_str()));
+        let clusters = seen.map(|seen| &seen.cluster).into_iter().chain(known.map(Arc::as_ref));
+        let addresses = clusters
+            .clone()
+            .flat_map(|one| one.nodes.values().map(|node| node.address).chain(one.spares()));
+        let Some(login) = clusters.clone().next().map(|one| config(request, &one.config)) else {
+            continue;
+        };
+        let asked = with_decisive_settings(section.redis.clone());
+        let node = |address| (InstanceConnectInfo::new(address, &login), asked.clone());
+        nodes.extend(BTreeSet::from_iter(addresses).into_iter().map(node));
+    }
+    nodes
 }
 
 fn mind_spares(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) {
@@ -367,6 +475,23 @@ fn mind_spares(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) {
             .mind
             .extend(fault.map(|why| format!("{spare} is no use as a spare of {name}: it {why}.")));
     }
+    // The plan for new shards and replicas has these warnings for the spares that it takes.
+    if seen
+        .reshaping
+        .iter()
+        .all(|(_, planned)| planned.plan.joining.is_empty())
+    {
+        let name = &seen.cluster.name;
+        let differing = seen.cluster.spares().filter_map(|spare| {
+            let why = settings_warning(&input, seen.picture.outside.get(&spare)?.as_ref().ok()?, None)?;
+            Some(format!("{spare}, a spare of {name}, {why}."))
+        });
+        let users = seen
+            .picture
+            .has_unread_users
+            .then(|| format!("In {name}, {UNREAD_USERS}."));
+        draft.plan.mind.extend(differing.chain(users));
+    }
 }
 
 /// Removes the record of a Redis Cluster that is no longer in any file.
@@ -379,6 +504,7 @@ pub(super) fn remove(draft: &mut FleetPlanDraft<'_>, cluster: &RedisCluster) {
         config: None,
         nodes: None,
         begins: None,
+        options: SlotOptions::default(),
     };
     let name = cluster.name.clone();
     draft.change.redis_clusters.insert(name.clone(), applied);

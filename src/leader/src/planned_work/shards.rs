@@ -8,7 +8,8 @@ use std::net::IpAddr;
 
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Address, DurationMs, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, ShardNumber, Timestamp,
+    Address, DurationMs, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, ShardNumber, SlotWork, Timestamp,
+    is_default,
 };
 use cfgserver_redis_cluster::{ClusterInput, ShardMovePurpose, describe_blockers, ranked_candidates};
 use cfgserver_state::State;
@@ -134,6 +135,11 @@ pub struct ClusterRow {
     pub waits: Vec<String>,
     /// Time since the last progress.
     pub waits_ms: DurationMs,
+    /// The bytes of the slots that have moved, and of those that are left.
+    #[serde(skip_serializing_if = "is_default")]
+    pub bytes_moved: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub bytes_left: u64,
 }
 
 impl PlannedRow for ClusterRow {
@@ -146,7 +152,7 @@ impl PlannedRow for ClusterRow {
     }
 
     fn without_progress(&mut self) {
-        self.waits_ms = self.rounded_wait();
+        (self.waits_ms, self.bytes_moved, self.bytes_left) = (self.rounded_wait(), 0, 0);
     }
 }
 
@@ -211,6 +217,8 @@ impl ClusterRow {
             work,
             waits: picture.map(|picture| picture.waits.clone()).unwrap_or_default(),
             waits_ms: picture.map_or(0, |picture| picture.waits_ms),
+            bytes_moved: cluster.work.slots.as_ref().map_or(0, |slots| slots.moved_bytes),
+            bytes_left: cluster.work.slots.as_ref().map_or(0, SlotWork::remaining_bytes),
         })
     }
 }

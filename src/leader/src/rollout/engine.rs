@@ -12,7 +12,7 @@ use cfgserver_model::{
 };
 use cfgserver_state::{CanaryGroup, Rollout, RolloutStage, RolloutUpdate, State};
 
-use super::{DesiredSettings, RolloutPermit, SettingsCache, is_paused, permit_for_group};
+use super::{DesiredSettings, RolloutPermit, RolloutTarget, SettingsCache, is_paused};
 
 /// Maximum number of groups that are changed concurrently.
 const GROUPS_AT_ONCE: usize = 32;
@@ -45,7 +45,7 @@ pub enum RolloutStep {
     /// Commits the rollout's progress.
     Note(RolloutUpdate),
     /// Applies the desired settings to these groups concurrently.
-    Change(Vec<GroupId>),
+    Change(Vec<RolloutTarget>),
     /// Waits this many milliseconds, while the probe reads INFO from these groups.
     Wait(DurationMs, BTreeSet<GroupId>),
 }
@@ -67,10 +67,10 @@ pub enum SettingsUpdateResult {
 }
 
 /// A changed instance that has not been observed healthy since.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct UnconfirmedChange {
-    group: GroupId,
-    primary: Address,
+    /// The instance's group as it was at the time of the change.
+    group: RolloutTarget,
     since: Instant,
 }
 
@@ -149,7 +149,7 @@ impl RolloutEngine {
             RolloutStage::Begun => self.choose_first(look, rollout),
             RolloutStage::First(first) => self.change_first(look, rollout, first),
             RolloutStage::Soaking { first, until } => {
-                if let Some(group) = look.state.group_named(first.group.as_str())
+                if let Some(group) = &RolloutTarget::named(look.state, &first.group)
                     && let Some((address, reason)) = ill(look, group, first)
                 {
                     return self.note(stopped(group, address, reason));
@@ -165,7 +165,13 @@ impl RolloutEngine {
     }
 
     /// Records the result of changing an instance.
-    pub fn on_update_result(&mut self, group: &Group, address: Address, changed: SettingsUpdateResult, now: Instant) {
+    pub fn on_update_result(
+        &mut self,
+        group: &RolloutTarget,
+        address: Address,
+        changed: SettingsUpdateResult,
+        now: Instant,
+    ) {
         self.tried.insert(address);
         let reason = match changed {
             SettingsUpdateResult::Set(saved) => {
@@ -177,8 +183,7 @@ impl RolloutEngine {
                 saved.insert(address);
                 if self.well.remove(&address) {
                     let watched = UnconfirmedChange {
-                        group: group.id,
-                        primary: group.primary,
+                        group: group.clone(),
                         since: now,
                     };
                     self.watched.insert(address, watched);
@@ -212,18 +217,20 @@ impl RolloutEngine {
     /// be changed at all.
     fn choose_first(&mut self, look: &RolloutView<'_>, rollout: &Rollout) -> RolloutStep {
         let (mut chosen, mut later) = (None, false);
-        for group in look.state.groups_by_name() {
+        for group in &RolloutTarget::all(look.state) {
             match self.place(look, rollout, group) {
                 GroupRolloutStatus::Ready => {
                     let health = |address: &Address| health(look, group, *address, Instant::default());
-                    let is_well = group
-                        .members
-                        .keys()
-                        .all(|address| matches!(health(address), RolloutHealth::Healthy));
+                    let members = group.instances();
+                    // Spares have no clients, and so show little.
+                    let is_well = group.primary().is_some()
+                        && members
+                            .iter()
+                            .all(|address| matches!(health(address), RolloutHealth::Healthy));
                     let is_ill = |address: &&Address| matches!(health(address), RolloutHealth::Unhealthy(_));
                     let first = || CanaryGroup {
-                        group: group.name.clone(),
-                        ill: group.members.keys().filter(is_ill).copied().collect(),
+                        group: group.name(),
+                        ill: members.iter().filter(is_ill).copied().collect(),
                     };
                     if is_well {
                         chosen = Some(first());
@@ -243,11 +250,11 @@ impl RolloutEngine {
     }
 
     fn change_first(&mut self, look: &RolloutView<'_>, rollout: &Rollout, first: &CanaryGroup) -> RolloutStep {
-        let Some(group) = look.state.group_named(first.group.as_str()) else {
+        let Some(group) = &RolloutTarget::named(look.state, &first.group) else {
             return self.note(RolloutStage::Begun);
         };
         match self.place(look, rollout, group) {
-            GroupRolloutStatus::Ready => return self.change(look, vec![group.id]),
+            GroupRolloutStatus::Ready => return self.change(look, vec![group.clone()]),
             GroupRolloutStatus::Later => return RolloutStep::Wait(LATER_MS, BTreeSet::new()),
             GroupRolloutStatus::Left => return self.note(RolloutStage::Begun),
             GroupRolloutStatus::Done => {}
@@ -259,8 +266,8 @@ impl RolloutEngine {
             let health = health(look, group, *address, Instant::default());
             matches!(health, RolloutHealth::Unknown) && !first.ill.contains(address)
         };
-        if !self.watched.is_empty() || group.members.keys().any(is_unknown) {
-            return RolloutStep::Wait(LOOK_AGAIN_MS, BTreeSet::from([group.id]));
+        if !self.watched.is_empty() || group.instances().iter().any(is_unknown) {
+            return RolloutStep::Wait(LOOK_AGAIN_MS, BTreeSet::from_iter(group.group_id()));
         }
         self.note(match rollout.wanted.soak_ms {
             0 => RolloutStage::Rest,
@@ -274,22 +281,22 @@ impl RolloutEngine {
     fn change_rest(&mut self, look: &RolloutView<'_>, rollout: &Rollout) -> RolloutStep {
         if !self.watched.is_empty() {
             // A value that harms instances must not reach the next groups before that is seen.
-            let groups = self.watched.values().map(|watched| watched.group);
+            let groups = self.watched.values().filter_map(|watched| watched.group.group_id());
             return RolloutStep::Wait(LOOK_AGAIN_MS, groups.collect());
         }
         let after = self.after.take();
         let (mut ready, mut later) = (Vec::new(), false);
-        for group in look.state.groups_by_name() {
-            if after.as_ref().is_some_and(|after| group.name <= *after) {
+        for group in &RolloutTarget::all(look.state) {
+            if after.as_ref().is_some_and(|after| group.name() <= *after) {
                 continue;
             }
             match self.place(look, rollout, group) {
-                GroupRolloutStatus::Ready => ready.push(group.id),
+                GroupRolloutStatus::Ready => ready.push(group.clone()),
                 GroupRolloutStatus::Later => later = true,
                 GroupRolloutStatus::Done | GroupRolloutStatus::Left => {}
             }
             if ready.len() == GROUPS_AT_ONCE {
-                self.after = Some(group.name.clone());
+                self.after = Some(group.name());
                 break;
             }
         }
@@ -306,24 +313,24 @@ impl RolloutEngine {
         self.note(RolloutStage::Done)
     }
 
-    fn change(&mut self, look: &RolloutView<'_>, groups: Vec<GroupId>) -> RolloutStep {
-        for group in groups.iter().filter_map(|id| look.state.group(*id)) {
+    fn change(&mut self, look: &RolloutView<'_>, groups: Vec<RolloutTarget>) -> RolloutStep {
+        for group in &groups {
             let is_well = |address: &&Address| {
                 matches!(
                     health(look, group, **address, Instant::default()),
                     RolloutHealth::Healthy
                 )
             };
-            self.well.extend(group.members.keys().filter(is_well));
+            self.well.extend(group.instances().iter().filter(is_well));
         }
         RolloutStep::Change(groups)
     }
 
-    fn place(&self, look: &RolloutView<'_>, rollout: &Rollout, group: &Group) -> GroupRolloutStatus {
-        if !is_selected(look.state, &rollout.wanted.only, group) {
+    fn place(&self, look: &RolloutView<'_>, rollout: &Rollout, group: &RolloutTarget) -> GroupRolloutStatus {
+        if !group.is_selected(look.state, &rollout.wanted.only) {
             return GroupRolloutStatus::Done;
         }
-        let wanted = (look.desired)(group);
+        let wanted = group.desired(look.desired);
         let has_work = |address: &Address| {
             let seen = look.observed.get(*address);
             // Once with each roll-out: those that could not save their settings, and those that may lack a part of a value.
@@ -332,20 +339,13 @@ impl RolloutEngine {
             seen.is_some_and(|seen| !seen.differences(&wanted).is_empty())
                 || !self.tried.contains(address) && has_once()
         };
-        if !instances(group).iter().any(has_work) {
+        if !group.instances().iter().any(has_work) {
             return GroupRolloutStatus::Done;
         }
-        // A replica that makes its first copy would pass for one that its new settings have cut off.
-        let mut copies = group.members.iter().filter(|(_, member)| member.joining);
-        let is_up = |address: &Address| {
-            let sighting = look.sightings.sighting(group.id, *address);
-            sighting.is_some_and(|sighting| !sighting.verdict.is_down())
-        };
-        if copies.any(|(address, _)| is_up(address)) {
+        if group.has_newcomer(look.sightings) {
             return GroupRolloutStatus::Later;
         }
-        let foreign = look.sightings.foreign_sentinels(group.id, look.now);
-        match permit_for_group(group, foreign.first().copied(), look.times.wall) {
+        match group.permit(look.state, look.sightings, (look.now, look.times.wall)) {
             RolloutPermit::Granted => GroupRolloutStatus::Ready,
             RolloutPermit::Later => GroupRolloutStatus::Later,
             RolloutPermit::Refused(_) => GroupRolloutStatus::Left,
@@ -357,22 +357,23 @@ impl RolloutEngine {
     fn fallen(&mut self, look: &RolloutView<'_>) -> Option<RolloutStage> {
         let mut fallen = None;
         self.watched.retain(|address, watched| {
-            let group = look.state.group(watched.group);
-            let Some(group) = group.filter(|group| group.members.contains_key(address)) else {
+            let group = watched.group.in_state(look.state);
+            let Some(group) = &group.filter(|group| group.instances().contains(address)) else {
                 return false;
             };
-            if group.failover.is_some() {
+            if group.is_failing_over() {
                 // The change may be its cause: that shows when it is over.
                 return true;
             }
             let is_down = || {
-                let sighting = look.sightings.sighting(group.id, *address);
-                sighting.is_some_and(|sighting| sighting.verdict.is_down())
+                group
+                    .health(look.sightings, *address)
+                    .is_some_and(|health| health.is_down)
             };
             match health(look, group, *address, watched.since.plus(SETTLE_MS)) {
                 RolloutHealth::Healthy => return false,
                 // Replicas connect to a new primary.
-                _ if group.primary != watched.primary && !is_down() => return false,
+                _ if group.primary() != watched.group.primary() && !is_down() => return false,
                 RolloutHealth::Unknown => {}
                 RolloutHealth::Unhealthy(reason) => {
                     fallen.get_or_insert(stopped(group, *address, reason));
@@ -384,40 +385,25 @@ impl RolloutEngine {
     }
 }
 
-/// Whether `only` selects a group, by its name or that of one of its pools. An empty list selects
-/// all.
-pub fn is_selected(state: &State, only: &[String], group: &Group) -> bool {
-    let is_named = |name: &str| only.iter().any(|only| only == name);
-    let mut pools = state.pools_of(&group.name).iter();
-    only.is_empty() || is_named(group.name.as_str()) || pools.any(|pool| is_named(pool.as_str()))
-}
-
-/// Returns a group's instances in rollout order, with the primary last. Omits quarantined ones.
-pub fn instances(group: &Group) -> Vec<Address> {
-    let replicas = group.replicas().map(|(address, _)| *address);
-    let all = replicas.chain(std::iter::once(group.primary));
-    let is_ours = |address: &Address| {
-        group
-            .members
-            .get(address)
-            .is_some_and(|member| member.quarantine.is_none())
-    };
-    all.filter(is_ours).collect()
-}
-
-/// Whether the rollout that began at revision `begun` may change a group's instances right now.
-/// `planned` is the group as it was when the step was planned; `foreign` is a foreign Sentinel that
-/// monitors it.
-pub fn may_change(state: &State, begun: Revision, planned: &Group, foreign: Option<Address>, wall: Timestamp) -> bool {
+/// Whether the rollout that began at revision `begun` may change an instance right now. `planned`
+/// is its group as it was when the step was planned.
+pub fn may_change(
+    (state, sightings): (&State, &dyn Sightings),
+    begun: Revision,
+    (planned, address): (&RolloutTarget, Address),
+    (now, wall): (Instant, Timestamp),
+) -> bool {
     let is_open = |rollout: &Arc<Rollout>| rollout.is_open() && rollout.begun == begun;
-    let group = state.group(planned.id).filter(|group| group.primary == planned.primary);
-    let permit = group.map(|group| permit_for_group(group, foreign, wall));
+    // The instance may have left its group, or be quarantined, since the step was planned.
+    let is_same = |group: &RolloutTarget| group.primary() == planned.primary() && group.instances().contains(&address);
+    let group = planned.in_state(state).filter(is_same);
+    let permit = group.map(|group| group.permit(state, sightings, (now, wall)));
     state.rollout().is_some_and(is_open) && permit == Some(RolloutPermit::Granted) && !is_paused(state, wall)
 }
 
-fn stopped(group: &Group, instance: Address, reason: &str) -> RolloutStage {
+fn stopped(group: &RolloutTarget, instance: Address, reason: &str) -> RolloutStage {
     RolloutStage::Stopped {
-        group: group.name.clone(),
+        group: group.name(),
         instance,
         reason: reason.into(),
     }
@@ -425,29 +411,31 @@ fn stopped(group: &Group, instance: Address, reason: &str) -> RolloutStage {
 
 /// Returns an instance of the canary group that has become unhealthy. Ignores the group during a
 /// failover, which has causes of its own.
-fn ill(look: &RolloutView<'_>, group: &Group, first: &CanaryGroup) -> Option<(Address, &'static str)> {
-    if group.failover.is_some() {
+fn ill(look: &RolloutView<'_>, group: &RolloutTarget, first: &CanaryGroup) -> Option<(Address, &'static str)> {
+    if group.is_failing_over() {
         return None;
     }
-    let mut members = group.members.keys().filter(|address| !first.ill.contains(address));
-    members.find_map(|address| match health(look, group, *address, Instant::default()) {
-        RolloutHealth::Unhealthy(reason) => Some((*address, reason)),
+    let mut members = group
+        .instances()
+        .into_iter()
+        .filter(|address| !first.ill.contains(address));
+    members.find_map(|address| match health(look, group, address, Instant::default()) {
+        RolloutHealth::Unhealthy(reason) => Some((address, reason)),
         RolloutHealth::Healthy | RolloutHealth::Unknown => None,
     })
 }
 
 /// Returns an instance's health, judging by an INFO that is no older than `since`.
-fn health(look: &RolloutView<'_>, group: &Group, address: Address, since: Instant) -> RolloutHealth {
-    let Some(sighting) = look.sightings.sighting(group.id, address) else {
+fn health(look: &RolloutView<'_>, group: &RolloutTarget, address: Address, since: Instant) -> RolloutHealth {
+    let Some(health) = group.health(look.sightings, address) else {
         return RolloutHealth::Unknown;
     };
-    if sighting.verdict.is_down() {
+    if health.is_down {
         return RolloutHealth::Unhealthy("does not answer any more");
     }
-    let is_new = sighting.last_info_at.is_some_and(|at| at >= since);
-    match sighting.last_info.filter(|_| is_new) {
+    match health.info.filter(|(_, at)| *at >= since) {
         None => RolloutHealth::Unknown,
-        Some(info) if info.role == Role::Replica && !info.primary_link_up => {
+        Some((info, _)) if info.role == Role::Replica && !info.primary_link_up => {
             RolloutHealth::Unhealthy("does not replicate any more")
         }
         Some(_) => RolloutHealth::Healthy,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::QueryError;
 use cfgserver_model::redis_settings::{RedisSetting, find};
-use cfgserver_model::{Address, DurationMs, Group, Instant};
+use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant};
 use cfgserver_state::State;
 
-use crate::rollout::DesiredSettings;
+use crate::rollout::{DesiredSettings, RolloutTarget};
 
 /// The ACL permissions that a rollout needs on an instance.
 const PERMISSIONS: &str = "+config|get +config|set +config|rewrite";
@@ -144,20 +144,23 @@ impl SettingsCache {
         }
     }
 
-    /// Returns the instances to query, with their groups and desired settings: those not queried
+    /// Returns the instances to query, with their desired settings: those not queried
     /// within `age_max`, or not for all of these settings. Also forgets instances that are gone.
-    pub fn due<'a>(
+    pub fn due(
         &mut self,
-        state: &'a State,
+        state: &State,
         wanted: &dyn Fn(&Group) -> DesiredSettings,
         age_max: DurationMs,
         now: Instant,
-    ) -> Vec<(Address, &'a Arc<Group>, Arc<DesiredSettings>)> {
-        self.instances.retain(|address, _| state.group_at(*address).is_some());
+    ) -> Vec<(InstanceConnectInfo, Arc<DesiredSettings>)> {
+        let shards = Vec::from_iter(state.redis_clusters().flat_map(RolloutTarget::of_cluster));
+        let of_shards = BTreeSet::from_iter(shards.iter().flat_map(RolloutTarget::instances));
+        self.instances
+            .retain(|address, _| state.group_at(*address).is_some() || of_shards.contains(address));
         self.silenced.retain(|_, (since, _)| now.since(*since) < AWAY_MS);
         let mut due = Vec::new();
-        for group in state.groups() {
-            let wanted = Arc::new(wanted(group));
+        for group in state.groups().cloned().map(RolloutTarget::Group).chain(shards) {
+            let wanted = Arc::new(group.desired(wanted));
             if wanted.is_empty() {
                 continue;
             }
@@ -165,9 +168,8 @@ impl SettingsCache {
                 Some((asked, seen)) => now.since(*asked) >= age_max || !seen.covers(&wanted),
                 None => true,
             };
-            let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
-            let ours = ours.map(|(address, _)| *address).filter(is_due);
-            due.extend(ours.map(|address| (address, group, wanted.clone())));
+            let ours = group.instances().into_iter().filter(is_due);
+            due.extend(ours.map(|address| (group.login(state, address), wanted.clone())));
         }
         due
     }

@@ -6,7 +6,7 @@ use cfgserver_model::{Address, DurationMs};
 use cfgserver_state::{Rollout, RolloutStage};
 use serde::{Deserialize, Serialize};
 
-use super::{ObservedSettings, RolloutPermit, RolloutView, instances, is_paused, permit_for_group};
+use super::{ObservedSettings, RolloutPermit, RolloutTarget, RolloutView, is_paused};
 
 /// Maximum number of examples per row.
 const NAMES_MAX: usize = 20;
@@ -75,20 +75,19 @@ impl SettingsReport {
             .as_mut()
             .map(|rollout| std::mem::take(&mut rollout.unsaved));
         let were_unsaved = were_unsaved.unwrap_or_default();
-        for group in look.state.groups_by_name() {
-            let all = instances(group);
+        for group in RolloutTarget::all(look.state) {
+            let (all, name) = (group.instances(), group.name());
             report
                 .unsaved
                 .extend(all.iter().filter(|address| were_unsaved.contains(address)));
-            let wanted = (look.desired)(group);
+            let wanted = group.desired(look.desired);
             if wanted.is_empty() {
                 continue;
             }
-            let foreign = look.sightings.foreign_sentinels(group.id, look.now);
-            let permit = permit_for_group(group, foreign.first().copied(), look.times.wall);
+            let permit = group.permit(look.state, look.sightings, (look.now, look.times.wall));
             for address in all {
                 report.instances += 1;
-                let place = format!("{address} ({})", group.name);
+                let place = format!("{address} ({name})");
                 let reason = match look.observed.get(address) {
                     None => Some("was not asked yet".to_owned()),
                     Some(ObservedSettings::Unreachable(error)) => Some(error.predicate()),

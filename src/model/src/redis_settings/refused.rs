@@ -66,6 +66,10 @@ const OTHERS: &[(&str, &str)] = &[
          the other with redis-cli, and send CONFIG REWRITE when INFO shows aof_rewrite_in_progress:0",
     ),
     (
+        "cluster-replica-no-failover",
+        "with one value for all, no replica would take over. Set it on the instance, in redis.conf",
+    ),
+    (
         "masteruser",
         "it belongs to the password. Change both as the manual's page on security says",
     ),
@@ -99,9 +103,6 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
     }
     if name.starts_with("tls-") {
         return Some("it goes with the files of a host. Set it in redis.conf");
-    }
-    if name.starts_with("cluster-") {
-        return Some("it is for Redis Cluster, which has no groups");
     }
     let modern = name.replacen("slave-", "replica-", 1);
     let found = OTHERS.iter().find(|(other, _)| *other == modern);

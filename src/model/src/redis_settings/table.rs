@@ -146,3 +146,17 @@ pub const TABLE: &[RedisSetting] = &[
     row("zset-max-listpack-entries", number(0, LONG), "2.8").was("zset-max-ziplist-entries"),
     row("zset-max-listpack-value", size(0), "2.8").was("zset-max-ziplist-value"),
 ];
+
+/// The settings that only the nodes of a Redis Cluster can have, sorted by name.
+#[rustfmt::skip]
+pub const CLUSTER_TABLE: &[RedisSetting] = &[
+    row("cluster-allow-pubsubshard-when-down", RedisValueKind::Switch, "7.0"),
+    row("cluster-allow-reads-when-down", RedisValueKind::Switch, "6.0"),
+    row("cluster-allow-replica-migration", RedisValueKind::Switch, "6.2"),
+    row("cluster-link-sendbuf-limit", size(0), "7.0"),
+    row("cluster-migration-barrier", number(0, INT), "3.0"),
+    // Below that, the nodes take each other for dead all the time.
+    row("cluster-node-timeout", number(100, LONG), "3.0"),
+    row("cluster-replica-validity-factor", number(0, INT), "3.0").was("cluster-slave-validity-factor"),
+    row("cluster-require-full-coverage", RedisValueKind::Switch, "3.0"),
+];

@@ -41,7 +41,7 @@ const HIDDEN_EVENTS: &str = "nocdt";
 
 impl RedisValueKind {
     /// Validates a value and returns the canonical form in which it is compared and sent.
-    pub(super) fn normal(self, value: &str) -> Result<String, String> {
+    pub(crate) fn normal(self, value: &str) -> Result<String, String> {
         let value = value.trim();
         let wrong = || format!("'{value}' is not valid: {self}");
         match self {

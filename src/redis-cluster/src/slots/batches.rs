@@ -2,13 +2,12 @@
 //! keys may move.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::text::data_size;
 use cfgserver_model::{
-    Address, AtomicMigration, AtomicMigrationProtocol, DurationMs, FailureFlag, InstanceInfo, ObservedClusterNode,
-    RedisClusterSnapshot, SlotBatch, SlotMove, SlotRoute, SlotWork, Slots, Timestamp,
+    AtomicMigration, AtomicMigrationProtocol, DurationMs, FailureFlag, ObservedClusterNode, RedisClusterSnapshot,
+    SlotBatch, SlotMove, SlotRoute, SlotWork, Slots, Timestamp,
 };
 
-use super::primary_for;
+use super::{format_blocker, free_memory, memory_blocker, primary_for};
 use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 
 /// Maximum number of attempts per batch.
@@ -21,8 +20,11 @@ const ATOMIC_BYTES_MAX: u64 = 8 << 30;
 /// moves, at about 75 MB/s; this keeps that below a quarter of the timeout.
 const BIG_BYTES_PER_TIMEOUT_MS: u64 = 20 << 10;
 const BIG_BYTES_MAX: u64 = 100 << 20;
-/// Free memory that the target needs, in tenths of the incoming bytes.
-const ROOM_TENTHS: u64 = 13;
+/// An atomic migration is cancelled when a target that evicts has no room for this much more.
+const RESERVE_BYTES: u64 = 256 << 10;
+/// Valkey migrates atomically as the user of its replicas, and only reports a lost connection if that user may not write.
+const ATOMIC_ADVICE: &str = "If the nodes replicate as a user of their own (masteruser), it needs the permission to write all keys. \
+                             Or migrate key by key: reshard --key-by-key, or migrate-key-by-key in the fleet file";
 /// How long slots that another program opened are left to it.
 const OPEN_MS: DurationMs = 2_000;
 
@@ -35,34 +37,13 @@ pub enum SlotJob {
     Begin(SlotBatch),
     /// Continue the key-by-key migration of the recorded slots.
     Continue,
+    /// Check that these slots of an atomic batch have arrived whole, and end the batch.
+    Verify(Slots),
 }
 
 /// Returns the key size above which a slot is not migrated key by key.
 pub fn big_key_bytes(picture: &RedisClusterSnapshot) -> u64 {
     BIG_BYTES_MAX.min(picture.node_timeout_ms.saturating_mul(BIG_BYTES_PER_TIMEOUT_MS))
-}
-
-/// Returns why a target node cannot take `bytes` of data from a source. The text begins with the
-/// target's address.
-pub(super) fn migration_blocker(
-    giver: &InstanceInfo,
-    (address, taker): (Address, &InstanceInfo),
-    bytes: u64,
-) -> Option<String> {
-    if bytes > 0 && !taker.release.can_replicate_from(&giver.release) {
-        return Some(format!(
-            "{address} runs {}, and cannot take keys of {}",
-            taker.release, giver.release
-        ));
-    }
-    let memory = taker.memory;
-    let free = memory
-        .limit
-        .saturating_sub(memory.used.saturating_sub(memory.uncounted));
-    (memory.limit > 0 && free < bytes / 10 * ROOM_TENTHS).then(|| {
-        let (free, bytes) = (data_size(free), data_size(bytes));
-        format!("{address} has {free} of its maxmemory free: too little for {bytes} and their buffers")
-    })
 }
 
 fn ends_of<'a>(picture: &'a RedisClusterSnapshot, route: &SlotRoute) -> [Option<&'a ObservedClusterNode>; 2] {
@@ -71,7 +52,7 @@ fn ends_of<'a>(picture: &'a RedisClusterSnapshot, route: &SlotRoute) -> [Option<
 
 /// Starts the next batch of a planned move. Only slots that are still on the planned source are
 /// moved.
-pub(super) fn begin(input: &ClusterInput<'_>, planned: &SlotMove) -> ClusterDecision {
+pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMove) -> ClusterDecision {
     let picture = input.snapshot;
     let [from, to] = ends_of(picture, &planned.route);
     let there = from
@@ -89,21 +70,27 @@ pub(super) fn begin(input: &ClusterInput<'_>, planned: &SlotMove) -> ClusterDeci
     if input.is_drained(to.address) {
         return ClusterDecision::Blocked(format!("{} stands on a drained host", to.address));
     }
-    let Some((giver, taker)) = from.info().zip(to.info()) else {
+    let Some((giver, taker)) = from.report().zip(to.report()) else {
         return ClusterDecision::Idle;
     };
-    if let Some(why) = migration_blocker(giver, (to.address, taker), planned.bytes_of(&there)) {
+    let unfit = format_blocker(picture, (from.address, giver), (to.address, taker), []);
+    let (giver, taker) = (&giver.instance_info, &taker.instance_info);
+    if let Some(why) = unfit.or_else(|| memory_blocker(to.address, taker, planned.bytes_of(&there))) {
         return ClusterDecision::record(input.work_with(|slots| slots.fail(why)));
     }
+    // Sizes are estimates, and a target that evicts gives no warning: its memory is read again before half of the rest is used.
+    let half_free = free_memory(taker).filter(|_| taker.memory.evicts).map(|free| free / 2);
+    let bytes_max = half_free.map_or(ATOMIC_BYTES_MAX, |half| half.clamp(1, ATOMIC_BYTES_MAX));
+    let allows_atomic = work.migration(input.cluster.config.migration).allows_atomic();
     // Redis replaces no primary without slots: a new shard gets its first one alone, and at once.
     let most = match to.shard {
         None => 1,
-        Some(_) => planned.slots.count() / planned.bytes.div_ceil(ATOMIC_BYTES_MAX).max(1),
+        Some(_) => planned.slots.count() / planned.bytes.div_ceil(bytes_max).max(1),
     };
     ClusterDecision::job(SlotJob::Begin(SlotBatch {
         slots: there.lowest(most.max(1)),
         route: Some(planned.route.clone()),
-        is_atomic: giver.atomic_migration_protocol_with(taker).is_some(),
+        is_atomic: allows_atomic && giver.atomic_migration_protocol_with(taker).is_some(),
         at: input.times.log,
         source: Some(giver.run_id.clone()),
         ..SlotBatch::default()
@@ -206,7 +193,9 @@ pub fn record_batch_failure(slots: &mut SlotWork, why: String, now: Timestamp) {
     let Some(batch) = &mut slots.batch else { return };
     (batch.tries, batch.at) = (batch.tries + 1, now);
     if batch.tries < TRIES_MAX {
-        batch.fault = why;
+        if !batch.turns_back {
+            batch.fault = why;
+        }
     } else if batch.turns_back {
         let left = batch.slots.clone();
         slots.ends = None;
@@ -221,6 +210,7 @@ pub fn record_batch_failure(slots: &mut SlotWork, why: String, now: Timestamp) {
 pub fn roll_back_batch(slots: &mut SlotWork, why: String) {
     if let Some(batch) = &mut slots.batch {
         (batch.turns_back, batch.tries, batch.source) = (true, 0, None);
+        batch.fault.clone_from(&why);
     }
     slots.fail(why);
 }
@@ -242,7 +232,13 @@ fn watch_migration(
         ..batch.clone()
     };
     let unrest = input.instability();
+    let [from, to] = ends_of(picture, route);
     if let Some((node, its, one)) = listed.iter().find(|(.., one)| one.is_running && one.is_initiator) {
+        let full =
+            to.and_then(|to| memory_blocker(to.address, to.info().filter(|info| info.memory.evicts)?, RESERVE_BYTES));
+        if let Some(why) = full.filter(|_| slots.ends.is_none()) {
+            return ClusterDecision::record(input.work_with(|slots| slots.fail(why)));
+        }
         // Redis would try for ever.
         let is_over = slots.ends.is_some() || one.has_failed && unrest.is_none();
         let Some(way) = its
@@ -264,7 +260,6 @@ fn watch_migration(
     if let Some(why) = unrest.or_else(|| Some(format!("{} still takes part in a migration", winding_up?.0.address))) {
         return ClusterDecision::Blocked(why);
     }
-    let [from, to] = ends_of(picture, route);
     let [left, arrived] = [from, to].map(|node| {
         node.map(|node| batch.slots.intersection(&node.slots))
             .unwrap_or_default()
@@ -272,7 +267,10 @@ fn watch_migration(
     let finished = |slots: &mut SlotWork| slots.finish(&batch.slots, &arrived);
     let goes_on = !left.is_empty() && slots.ends.is_none();
     let Some((from, to)) = from.zip(to).filter(|(_, to)| goes_on && to.down_ms().is_none()) else {
-        return ClusterDecision::record(input.work_with(finished));
+        return match arrived.is_empty() {
+            true => ClusterDecision::record(input.work_with(finished)),
+            false => ClusterDecision::job(SlotJob::Verify(arrived)),
+        };
     };
     let said = |one: &&AtomicMigration| one.has_failed && one.is_initiator && !one.error.is_empty();
     let fault = listed
@@ -283,7 +281,7 @@ fn watch_migration(
     let batch = with_fault(fault.map_or(&batch.fault, |one| &one.error));
     if batch.tries >= TRIES_MAX {
         let why = format!(
-            "slots {left} did not move to {} in {TRIES_MAX} tries: {}",
+            "slots {left} did not move to {} in {TRIES_MAX} tries: {}. {ATOMIC_ADVICE}",
             to.address, batch.fault
         );
         return ClusterDecision::record(input.work_with(|slots| {

@@ -7,7 +7,8 @@ use cfgserver_model::{
 
 use super::primary_for;
 use crate::replace::retire;
-use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, spare_blocker};
+use crate::spares::join_blocker;
+use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 
 /// Maximum number of nodes that leave at once, since the record holds a limited number of retired
 /// ones.
@@ -120,16 +121,23 @@ pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
         .filter_map(|(id, after)| Some((id, picture.nodes.get(id)?, *after)));
     let due = nodes.filter(|(id, _, after)| after.is_none_or(|shard| is_gone(input, shard)) && !picture.is_primary(id));
     for (id, node, after) in due.take(LEAVE_AT_ONCE) {
-        let keeps_copy = |shard| {
-            picture
-                .in_sync_replicas(shard)
-                .any(|(copy, _)| !leaving.contains_key(copy))
+        // A replica on a drained host is about to go away, and counts only for another one there.
+        let stays = |(copy, other): &(&ClusterNodeId, &ObservedClusterNode)| {
+            !leaving.contains_key(copy) && (!input.is_drained(other.address) || input.is_drained(node.address))
         };
-        let needs_none = after.is_some() || input.cluster.config.shape.replicas == Some(0);
-        match needs_none || node.shard.is_none_or(keeps_copy) {
+        let needed = |shard| {
+            let primary = picture.primary(shard).and_then(|(_, primary)| primary.report());
+            let wants_one = input.cluster.config.shape.replicas != Some(0);
+            primary
+                .map_or(0, |its| its.settings.min_replicas_to_write)
+                .max(wants_one.into())
+        };
+        let keeps_copies = |shard| picture.in_sync_replicas(shard).filter(stays).count() as u64 >= needed(shard);
+        match after.is_some() || node.shard.is_none_or(keeps_copies) {
             true => retire(&mut work, id, node.address),
             false => {
-                waits = ClusterDecision::Blocked(format!("{} stays until another replica is in sync", node.address))
+                let why = "stays until another replica is in sync, on a host that is not drained";
+                waits = ClusterDecision::Blocked(format!("{} {why}", node.address));
             }
         }
     }
@@ -156,19 +164,21 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork, slots
     let is_down = |node: &JoiningNode| picture.nodes.get(&node.id).is_some_and(|node| node.down_ms().is_some());
     plan.joining
         .retain(|node| !has_shard(node) || !is_down(node) && join_one(input, node) != ClusterDecision::Idle);
+    let is_late = |node: &JoiningNode| input.has_failed_to_join(&node.id, node.address);
     let has_failed = |node: &JoiningNode| match picture.nodes.contains_key(&node.id) {
+        _ if is_late(node) => true,
         true => is_down(node),
         false if !picture.outside.contains_key(&node.address) => false,
         false => {
             input.joining_node(&node.id, node.address).is_none()
-                || !input.has_met(&node.id, node.address) && spare_blocker(input, node.address, None).is_some()
+                || !input.has_met(&node.id, node.address) && join_blocker(input, node.address, None).is_some()
         }
     };
     if slots.ends.is_none() && !plan.joining.iter().any(has_failed) {
         return;
     }
     for node in std::mem::take(&mut plan.joining) {
-        if !has_shard(&node) && input.has_met(&node.id, node.address) {
+        if is_late(&node) || !has_shard(&node) && input.has_met(&node.id, node.address) {
             retire(work, &node.id, node.address);
         }
     }

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, ClusterNodeId, ClusterNodeReport, JoiningNode, ShardNumber};
+use cfgserver_model::{Address, ClusterNodeId, ClusterNodeReport, JoiningNode, ShardNumber, SlotPlan};
 use cfgserver_state::Zones;
 
-use crate::{ClusterInput, spare_blocker};
+use crate::{ClusterInput, settings_warning, spare_blocker};
 
 /// The shards and replicas to add.
 pub(super) struct NodesNeeded {
@@ -56,9 +56,13 @@ pub(super) fn choose(input: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<V
         .filter(|(node, its)| node.shard.is_none() && its.instance_info.keys == 0);
     let idle = idle.filter(|(node, _)| !input.is_drained(node.address));
     free.extend(idle.map(|(node, answers)| (node.address, answers)));
-    let found = [SpareStrategy::Spread, SpareStrategy::Enough]
+    // Spares with weaker settings are taken only if the others are too few.
+    let mut alike = free.clone();
+    alike.retain(|(_, answers)| settings_warning(input, answers, None).is_none());
+    let found = [&alike, &free]
         .into_iter()
-        .find_map(|care| {
+        .flat_map(|free| [SpareStrategy::Spread, SpareStrategy::Enough].map(|care| (free, care)))
+        .find_map(|(free, care)| {
             let choice = SpareSelection {
                 input,
                 care,
@@ -161,8 +165,64 @@ impl<'a> SpareSelection<'a> {
     }
 }
 
-/// Returns the replicas of a shard beyond `wanted`. Replicas that are in sync, and on other hosts
-/// and zones than the rest, stay.
+/// Returns the shards of the nodes in `remove-first`, in that order. A mistyped address is an
+/// error, because another shard would be emptied.
+pub(super) fn named_to_leave(input: &ClusterInput<'_>) -> Result<Vec<ShardNumber>, String> {
+    let (cluster, mut shards) = (input.cluster, Vec::new());
+    for address in &cluster.config.remove_first {
+        match input.snapshot.node_at(*address) {
+            Some((_, node)) => shards.extend(node.shard),
+            None if cluster.extra_watched_addresses().any(|former| former == *address) => {}
+            None => return Err(format!("{address} in remove-first is no node of {}", cluster.name)),
+        }
+    }
+    Ok(shards)
+}
+
+/// Returns why a plan would leave a shard with fewer replicas than its nodes need to take writes.
+pub(super) fn min_replicas_blocker(input: &ClusterInput<'_>, plan: &SlotPlan) -> Option<String> {
+    let picture = input.snapshot;
+    let joins = |primary: &ClusterNodeId| {
+        plan.joining
+            .iter()
+            .filter(|node| node.copies.as_ref() == Some(primary))
+            .count()
+    };
+    let shrinking = picture.shards.values().filter_map(|shard| {
+        let (surplus, staying): (Vec<_>, Vec<_>) = shard
+            .replicas
+            .iter()
+            .partition(|id| plan.leaving.get(id) == Some(&None));
+        let nodes = staying
+            .iter()
+            .copied()
+            .chain([&shard.primary])
+            .filter_map(|id| picture.nodes.get(id));
+        let nodes = Vec::from_iter(nodes.filter_map(|node| Some((node.address, node.report()?))));
+        (!surplus.is_empty()).then_some((nodes, staying.len()))
+    });
+    let new = plan
+        .joining
+        .iter()
+        .filter(|node| node.copies.is_none())
+        .filter_map(|node| {
+            let report = input.joining_node(&node.id, node.address)?;
+            Some((vec![(node.address, report)], joins(&node.id)))
+        });
+    shrinking.chain(new).find_map(|(nodes, left)| {
+        let (address, its) = nodes
+            .into_iter()
+            .find(|(_, its)| its.settings.min_replicas_to_write > left as u64)?;
+        Some(format!(
+            "{address} has min-replicas-to-write {}, and would refuse all writes with {}",
+            its.settings.min_replicas_to_write,
+            count(left as u64, "replica")
+        ))
+    })
+}
+
+/// Returns the replicas of a shard beyond `wanted`. Those stay that are in sync, are not about to be
+/// switched off, can be elected, and are on other hosts and zones than the rest.
 pub(super) fn surplus(input: &ClusterInput<'_>, shard: ShardNumber, wanted: usize) -> Vec<ClusterNodeId> {
     let (picture, zones) = (input.snapshot, Zones::of(input.state));
     let mut hosts = Vec::from_iter(picture.primary(shard).map(|(_, node)| node.address.ip));
@@ -172,7 +232,16 @@ pub(super) fn surplus(input: &ClusterInput<'_>, shard: ShardNumber, wanted: usiz
             let host = node.address.ip;
             let shares_zone = hosts.iter().any(|other| zones.of_ip(*other) == zones.of_ip(host));
             let is_in_sync = picture.in_sync_replicas(shard).any(|(copy, _)| copy == *id);
-            (!is_in_sync, hosts.contains(&host), shares_zone)
+            let abstains = node
+                .report()
+                .is_some_and(|its| its.settings.replica_no_failover == Some(true));
+            (
+                input.is_drained(node.address),
+                !is_in_sync,
+                abstains,
+                hosts.contains(&host),
+                shares_zone,
+            )
         });
         hosts.push(left.remove(0).1.address.ip);
     }

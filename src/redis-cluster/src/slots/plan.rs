@@ -6,14 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::text::{count, data_size, format_duration};
 use cfgserver_model::{
-    Address, BalanceMetric, ClusterNodeId, InstanceInfo, RedisClusterSnapshot, Shard, ShardNumber, SlotGoal, SlotMove,
-    SlotPlan, SlotRoute, SlotSize, SlotSizes, Slots,
+    Address, BalanceMetric, ClusterNodeId, ClusterNodeReport, MigrationOptions, RedisClusterSnapshot, Shard,
+    ShardNumber, SlotGoal, SlotMove, SlotPlan, SlotRoute, SlotSize, SlotSizes, SlotWork, Slots,
 };
 
-use super::batches::{big_key_bytes, migration_blocker};
+use super::batches::big_key_bytes;
 use super::level::{AIM_PERCENT, SlotOwners};
 use super::places::{self, NodesNeeded};
+use super::targets::{format_blocker, memory_blocker};
 use crate::ClusterInput;
+use crate::spares::join_warnings;
 
 /// Maximum gap of empty slots that moves along with its two neighbours on the same route. This
 /// keeps ranges few, since clients get all of them in every reply about slots.
@@ -40,11 +42,12 @@ struct PlannedShard<'a> {
     number: Option<ShardNumber>,
     id: ClusterNodeId,
     address: Address,
-    info: &'a InstanceInfo,
+    report: &'a ClusterNodeReport,
 }
 
 struct SlotPlanner<'a> {
     input: &'a ClusterInput<'a>,
+    work: &'a SlotWork,
     /// Slot sizes, indexed by slot number.
     sizes: Vec<SlotSize>,
     sides: Vec<PlannedShard<'a>>,
@@ -61,23 +64,29 @@ enum DescriptionScope {
 }
 
 /// Whether the plan for a goal may move slots, and so needs their sizes.
-pub fn needs_sizes(input: &ClusterInput<'_>, goal: SlotGoal) -> bool {
-    let wanted = input.cluster.config.shape.shards.map(usize::from);
-    match goal {
+pub fn needs_sizes(input: &ClusterInput<'_>, work: &SlotWork) -> bool {
+    let wanted = wanted_shards(input, work);
+    match work.goal {
         SlotGoal::Close | SlotGoal::Found => false,
         SlotGoal::Even(_) | SlotGoal::EvenShape => true,
         SlotGoal::Shape => wanted.is_some_and(|wanted| wanted != input.snapshot.shards.len()),
     }
 }
 
-/// Plans the node changes and slot moves that reach `goal`.
-pub fn plan_slots(input: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
-    plan(input, goal, sizes, DescriptionScope::NodesAndData)
+fn wanted_shards(input: &ClusterInput<'_>, work: &SlotWork) -> Option<usize> {
+    let shards = input.cluster.config.shape.shards;
+    shards.filter(|_| !work.options.keeps_shards).map(usize::from)
 }
 
-fn plan(input: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes, described: DescriptionScope) -> PlannedSlots {
+/// Plans the node changes and slot moves that reach the goal of `work`.
+pub fn plan_slots(input: &ClusterInput<'_>, work: &SlotWork, sizes: &SlotSizes) -> PlannedSlots {
+    plan(input, work, sizes, DescriptionScope::NodesAndData)
+}
+
+fn plan(input: &ClusterInput<'_>, work: &SlotWork, sizes: &SlotSizes, described: DescriptionScope) -> PlannedSlots {
     let mut planner = SlotPlanner {
         input,
+        work,
         sizes: Vec::from_iter((0..Slots::COUNT).map(|slot| sizes.get(&slot).copied().unwrap_or_default())),
         sides: Vec::new(),
         described,
@@ -86,7 +95,7 @@ fn plan(input: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes, described: 
             ..PlannedSlots::default()
         },
     };
-    if let Err(why) = planner.plan(goal) {
+    if let Err(why) = planner.plan(work.goal) {
         planner.planned.refused.push(why);
     }
     planner.planned
@@ -105,7 +114,8 @@ pub fn plan_bootstrap(input: &ClusterInput<'_>) -> PlannedSlots {
         snapshot: picture,
         ..*input
     };
-    let mut planned = plan(&input, SlotGoal::Shape, &SlotSizes::new(), DescriptionScope::Nodes);
+    let work = SlotWork::new(SlotGoal::Shape, input.times.log);
+    let mut planned = plan(&input, &work, &SlotSizes::new(), DescriptionScope::Nodes);
     let first = picture.nodes.values().map(|node| format!("first     {}", node.address));
     planned.lines.splice(0..0, first);
     planned
@@ -129,12 +139,12 @@ impl<'a> SlotPlanner<'a> {
         }
         for (number, id, node) in picture.primaries() {
             let (number, id, address) = (Some(number), id.clone(), node.address);
-            let info = node.info().ok_or_else(|| format!("{address} does not answer"))?;
+            let report = node.report().ok_or_else(|| format!("{address} does not answer"))?;
             self.sides.push(PlannedShard {
                 number,
                 id,
                 address,
-                info,
+                report,
             });
         }
         let mut owners = SlotOwners {
@@ -150,19 +160,26 @@ impl<'a> SlotPlanner<'a> {
             SlotGoal::Even(measure) => measure,
             _ => self.shape(&mut owners).map(|()| BalanceMetric::Memory)?,
         };
-        match needs_sizes(input, goal) {
+        match needs_sizes(input, self.work) {
             true => self.moves(owners, goal, measure),
             false => Ok(()),
         }
     }
 
-    /// Chooses the nodes that join and leave. Of too many shards, those with the least data go.
+    /// Chooses the nodes that join and leave. Of too many shards, those that the fleet file names go,
+    /// and then those with the least data.
     fn shape(&mut self, owners: &mut SlotOwners) -> Result<(), String> {
         let (input, picture, shape) = (self.input, self.input.snapshot, self.input.cluster.config.shape);
         let (present, totals) = (self.sides.len(), owners.totals(&self.weights(BalanceMetric::Memory)));
-        let shards = shape.shards.map_or(present, usize::from);
+        let shards = wanted_shards(input, self.work).unwrap_or(present);
+        let named = if shards < present {
+            places::named_to_leave(input)?
+        } else {
+            Vec::new()
+        };
+        let turn = |side: usize| named.iter().position(|shard| Some(*shard) == self.sides[side].number);
         let mut by_size = Vec::from_iter(0..present);
-        by_size.sort_by_key(|side| (totals[*side], Reverse(*side)));
+        by_size.sort_by_key(|side| (turn(*side).unwrap_or(usize::MAX), totals[*side], Reverse(*side)));
         for side in by_size.into_iter().take(present.saturating_sub(shards)) {
             owners.leaves[side] = true;
         }
@@ -177,7 +194,7 @@ impl<'a> SlotPlanner<'a> {
             if *leaves {
                 let nodes = shard.replicas.iter().chain([&shard.primary]);
                 leaving.extend(nodes.map(|id| (id.clone(), Some(*number))));
-            } else if shape.replicas.is_some() {
+            } else if shape.replicas.is_some() && !self.work.options.keeps_replicas {
                 let surplus = places::surplus(input, *number, wanted.replicas);
                 leaving.extend(surplus.into_iter().map(|id| (id, None)));
                 wanted
@@ -192,11 +209,12 @@ impl<'a> SlotPlanner<'a> {
                 number: None,
                 id: node.id.clone(),
                 address: node.address,
-                info: &answers
-                    .ok_or_else(|| format!("{} does not answer", node.address))?
-                    .instance_info,
+                report: answers.ok_or_else(|| format!("{} does not answer", node.address))?,
             });
             owners.leaves.push(false);
+        }
+        if let Some(why) = places::min_replicas_blocker(input, &self.planned.plan) {
+            return Err(why);
         }
         self.describe_nodes();
         if shards < 3 && shape.shards.is_some() {
@@ -229,6 +247,16 @@ impl<'a> SlotPlanner<'a> {
             let leaving = list(leaving.map(|node| node.address).collect());
             self.say("leaving", format!("{leaving}: emptied, and spares afterwards"));
         }
+        let mut leaving = plan.leaving.iter().filter(|(_, after)| after.is_some());
+        let migrates = |id| picture.nodes.get(id)?.report()?.settings.allow_replica_migration;
+        if leaving.any(|(id, _)| migrates(id) == Some(true)) {
+            let text = "cluster-allow-replica-migration yes: they may first ask another shard for a full resync";
+            self.say("mind", text.to_owned());
+        }
+        let joining = Vec::from_iter(plan.joining.iter().map(|node| node.address));
+        for warning in join_warnings(self.input, &joining, None) {
+            self.say("mind", warning);
+        }
     }
 
     fn weights(&self, measure: BalanceMetric) -> Vec<u64> {
@@ -239,15 +267,27 @@ impl<'a> SlotPlanner<'a> {
         self.sizes.iter().map(weight).collect()
     }
 
+    fn migration(&self) -> MigrationOptions {
+        self.work.migration(self.input.cluster.config.migration)
+    }
+
+    fn is_atomic_between(&self, one: &PlannedShard<'_>, other: &PlannedShard<'_>) -> bool {
+        let protocol = one
+            .report
+            .instance_info
+            .atomic_migration_protocol_with(&other.report.instance_info);
+        protocol.is_some() && self.migration().allows_atomic()
+    }
+
     fn is_atomic(&self) -> bool {
-        let with_first = |side: &PlannedShard<'_>| side.info.atomic_migration_protocol_with(self.sides[0].info);
-        self.sides.iter().all(|side| with_first(side).is_some())
+        self.sides
+            .iter()
+            .all(|side| self.is_atomic_between(side, &self.sides[0]))
     }
 
     /// Returns why a slot cannot be moved.
     fn pinned(&self, slot: usize, is_atomic: bool) -> Option<String> {
-        let work = self.input.cluster.work.slots.as_ref();
-        let known = work.and_then(|work| work.pinned.as_ref());
+        let known = self.work.pinned.as_ref();
         let known = known.filter(|(slots, _)| u16::try_from(slot).is_ok_and(|slot| slots.contains(slot)));
         let largest = self.sizes[slot].largest_key;
         let is_big = !is_atomic && largest > big_key_bytes(self.input.snapshot);
@@ -328,7 +368,7 @@ impl<'a> SlotPlanner<'a> {
                 ways.entry((*from, *to)).or_default().push(slot);
             }
         }
-        let (mut gets, mut ms, mut atomic) = (vec![0; self.sides.len()], 0, 0);
+        let (mut gets, mut ms, mut atomic) = (vec![0; self.sides.len()], 0_u64, 0);
         // Each gets one refusal, however many shards give it slots.
         let mut unfit_takers = BTreeSet::new();
         for ((from, to), slots) in ways {
@@ -339,15 +379,26 @@ impl<'a> SlotPlanner<'a> {
             );
             let (giver, taker) = (&self.sides[from], &self.sides[to]);
             gets[to] += bytes;
-            let fault = migration_blocker(giver.info, (taker.address, taker.info), gets[to]);
+            let joining = self
+                .planned
+                .plan
+                .joining
+                .iter()
+                .filter(|node| node.copies.as_ref() == Some(&taker.id));
+            let joining =
+                joining.filter_map(|node| Some((node.address, self.input.joining_node(&node.id, node.address)?)));
+            let target = (taker.address, taker.report);
+            let fault = format_blocker(self.input.snapshot, (giver.address, giver.report), target, joining)
+                .or_else(|| memory_blocker(taker.address, &taker.report.instance_info, gets[to]));
             let fault = fault.filter(|_| unfit_takers.insert(to));
             self.planned.refused.extend(fault);
-            let is_atomic = giver.info.atomic_migration_protocol_with(taker.info).is_some();
+            let is_atomic = self.is_atomic_between(giver, taker);
             atomic += u64::from(is_atomic);
-            ms += match is_atomic {
+            let unlimited_ms: u64 = match is_atomic {
                 true => bytes / ATOMIC_BYTES_PER_MS,
                 false => bytes / KEY_BYTES_PER_MS + keys / KEYS_PER_MS + slots.len() as u64 / SLOTS_PER_MS,
             };
+            ms += unlimited_ms.max(self.migration().rate.map_or(0, |rate| rate.ms_for(bytes)));
             let route = SlotRoute {
                 from: giver.number.unwrap_or_default(),
                 to: taker.id.clone(),
@@ -395,8 +446,13 @@ impl<'a> SlotPlanner<'a> {
             format_duration(ms.div_ceil(1_000).max(1) * 1_000),
             count(steps, "step"),
         );
+        let rate = self
+            .migration()
+            .rate
+            .map(|rate| format!(" at {rate}/s"))
+            .unwrap_or_default();
         let text = format!(
-            "{slots} of {} move with {size} in {steps}: about {time}, {how}",
+            "{slots} of {} move with {size} in {steps}: about {time}{rate}, {how}",
             Slots::COUNT
         );
         self.say_of_data("slots", text);

@@ -67,7 +67,7 @@ pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
         return ClusterDecision::Blocked(why);
     }
     if let Some(first) = slots.plan.moves.first() {
-        return batches::begin(input, first);
+        return batches::begin(input, slots, first);
     }
     match members::leave(input, slots) {
         ClusterDecision::Idle => ClusterDecision::job(SlotJob::Plan),
@@ -129,7 +129,13 @@ pub(crate) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     follow_primaries(input.snapshot, &mut slots);
     let is_over = slots.plan.is_empty() && (slots.ends.is_some() || slots.goal == SlotGoal::Close);
     match is_over {
-        true => work.halted = slots.ends.map(|end| AbortedSlotWork { goal: slots.goal, end }),
+        true => {
+            work.halted = slots.ends.map(|end| AbortedSlotWork {
+                goal: slots.goal,
+                end,
+                options: slots.options,
+            })
+        }
         false => work.slots = Some(slots),
     }
 }

@@ -3,7 +3,8 @@
 
 use cfgserver_model::text::shell;
 use cfgserver_model::{
-    Address, BalanceMetric, DurationMs, RedisClusterSnapshot, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots,
+    Address, BalanceMetric, DurationMs, MigrationOptions, RedisClusterSnapshot, SlotBatch, SlotGoal, SlotOptions,
+    SlotSizes, SlotWork, Slots,
 };
 
 use super::plan_slots;
@@ -99,7 +100,12 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     check.work.begin_slot_work(work);
 }
 
-pub(crate) fn reshard(check: &mut ClusterPreflight<'_>, by: BalanceMetric, found: &SlotFindings) {
+pub(crate) fn reshard(
+    check: &mut ClusterPreflight<'_>,
+    by: BalanceMetric,
+    migration: MigrationOptions,
+    found: &SlotFindings,
+) {
     let (input, picture) = (check.input, check.input.snapshot);
     check.refuse_if_busy();
     check.refuse(input.unknown_node_blocker());
@@ -113,15 +119,19 @@ pub(crate) fn reshard(check: &mut ClusterPreflight<'_>, by: BalanceMetric, found
     if found.error.is_some() {
         return check.refuse(found.error.clone());
     }
-    let goal = SlotGoal::Even(by);
-    let planned = plan_slots(input, goal, &found.sizes);
+    let options = SlotOptions {
+        migration,
+        ..SlotOptions::default()
+    };
+    let work = SlotWork::new(SlotGoal::Even(by), input.times.log).with_options(options);
+    let planned = plan_slots(input, &work, &found.sizes);
     planned.lines.into_iter().for_each(|line| check.add_line(line));
     check.refuse(planned.refused);
     if !planned.plan.is_empty() {
         check.work.begin_slot_work(SlotWork {
             plan: planned.plan,
             rounds: 1,
-            ..SlotWork::new(goal, input.times.log)
+            ..work
         });
     }
 }

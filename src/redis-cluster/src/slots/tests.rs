@@ -1,13 +1,13 @@
 //! The steps of one slot, the choice of slots, the plans, and the steps of the work. `h2` is host 2, and `#4` the id of node 4.
 
 use cfgserver_model::{
-    AtomicMigration, BalanceMetric, ClusterShape, Lineage, LoadedKeys, Role, ServerRelease, SlotGoal, SlotSize,
-    SlotSizes, SlotWork, Slots, Timestamp,
+    AtomicMigration, BalanceMetric, ClusterShape, Lineage, LoadedKeys, Role, ServerRelease, SlotGoal, SlotOptions,
+    SlotSize, SlotSizes, SlotWork, Slots, Timestamp,
 };
 
 use super::level::{AIM_PERCENT, SlotOwners};
 use super::{NodeSlotView, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, next_slot_step, plan_slots};
-use crate::testing::{ClusterTestCase, MockCluster, check};
+use crate::testing::{ClusterTestCase, MockCluster, at, check};
 use crate::{ClusterDecision, next_step};
 
 /// Nodes 0, 1 and 2 in a word each: the owner that it names, `<` if it imports, `>N` if it migrates, `h` if it hides keys, and a `k` for each key.
@@ -129,13 +129,38 @@ fn release(bench: &mut MockCluster, release: &ServerRelease) {
     (1..=8).for_each(|node| bench.info(node).release = release.clone());
 }
 
-fn goal(bench: &MockCluster) -> SlotGoal {
-    let has_shape = bench.cluster().config.shape.shards.is_some();
-    if has_shape {
-        SlotGoal::Shape
-    } else {
-        SlotGoal::Even(BalanceMetric::Memory)
-    }
+/// The recorded work, or else new work.
+fn goal(bench: &MockCluster) -> SlotWork {
+    let goal = match bench.cluster().config.shape.shards {
+        Some(_) => SlotGoal::Shape,
+        None => SlotGoal::Even(BalanceMetric::Memory),
+    };
+    let recorded = bench.cluster().work.slots.clone();
+    recorded.unwrap_or_else(|| SlotWork::new(goal, Timestamp(0)))
+}
+
+/// The work begins, and leaves one of the two numbers alone.
+fn keeping(bench: &mut MockCluster, keeps_shards: bool) {
+    let mut work = bench.cluster().work.clone();
+    let options = SlotOptions {
+        keeps_shards,
+        keeps_replicas: !keeps_shards,
+        ..SlotOptions::default()
+    };
+    work.begin_slot_work(goal(bench).with_options(options));
+    bench.put_work(work);
+}
+
+/// Shard 1 has the replicas 4 on host 2, and 8 on host 4.
+fn second_replica(bench: &mut MockCluster) {
+    bench.meet(8);
+    bench.make_replica(8, 1);
+    shape(bench, 3, 1);
+}
+
+fn evicting(bench: &mut MockCluster, node: u8, limit: u64) {
+    let memory = &mut bench.info(node).memory;
+    (memory.limit, memory.evicts) = (limit, true);
 }
 
 #[rustfmt::skip]
@@ -145,7 +170,23 @@ const PLANS: &[ClusterTestCase] = &[
     ("a module of Valkey", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.info(2).module_blocks_atomic_migration = true }, "..1 atomically and the others key by key;.."),
     ("a module of Redis", |b| { release(b, &ServerRelease::redis("8.4.0")); b.info(2).module_blocks_atomic_migration = true }, "..2 times"),
     ("too little memory", |b| b.info(2).memory.limit = 4 << 20, "refused: h2:7002 has 3.0 MiB of its maxmemory free.."),
-    ("an older release", |b| b.info(2).release = ServerRelease::redis("6.2.6"), "refused: h2:7002 runs Redis 6.2.6, and cannot take keys.."),
+    ("an older release", |b| b.info(2).release = ServerRelease::redis("6.2.6"), "refused: h2:7002 cannot take keys: it runs Redis 6.2.6, and h1:7001 7.0.15"),
+    ("an older replica", |b| b.info(5).release = ServerRelease::redis("6.2.6"), "refused: h3:7005, a replica of h2:7002, cannot take keys: it runs Redis 6.2.6.."),
+    ("even while it is down", |b| { b.info(5).release = ServerRelease::redis("6.2.6"); b.poll(); b.kill(5) }, "refused: h3:7005, a replica of.."),
+    ("an older replica of the source", |b| b.info(4).release = ServerRelease::redis("6.2.6"), "memory .."),
+    ("a newer replica", |b| b.info(5).release = ServerRelease::redis("8.4.0"), "memory .."),
+    ("too few databases", |b| b.answers(1).last_database = Some(3), "refused: h2:7002 cannot take keys: it has 1 database, and h1:7001 has keys in database 3.."),
+    ("key by key on request", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.configure(|config| config.migration.key_by_key = true) }, "..s, key by key;.."),
+    ("a rate", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.configure(|config| config.migration.rate = "100kb/s".parse().ok()) }, "..about 58 s at 100kb/s, key by key;.."),
+    ("the named shard leaves", |b| { shape(b, 2, 1); b.configure(|config| config.remove_first = vec![at(4)]) }, "leaving   h1:7001, h2:7004:.."),
+    ("a mistyped one", |b| { shape(b, 2, 1); b.configure(|config| config.remove_first = vec!["10.1.0.1:1".parse().unwrap()]) }, "refused: h1:1 in remove-first is no node of carts"),
+    ("only replicas change", |b| { shape(b, 2, 0); keeping(b, true) }, "leaving   h2:7004, h3:7005, h1:7006: emptied, and spares afterwards"),
+    ("only shards change", |b| { shape(b, 2, 0); keeping(b, false) }, "leaving   h2:7002, h3:7005: emptied.."),
+    ("the second replica leaves", second_replica, "leaving   h4:7008:.."),
+    ("unless the first one is drained", |b| { second_replica(b); b.drain(2) }, "leaving   h2:7004:.."),
+    ("writes need both", |b| { second_replica(b); b.answers(1).settings.min_replicas_to_write = 2 }, "refused: h1:7001 has min-replicas-to-write 2, and would refuse all writes with 1 replica"),
+    ("writes need one", |b| { second_replica(b); b.answers(1).settings.min_replicas_to_write = 1 }, "leaving   h4:7008:.."),
+    ("a spare that evicts", |b| { shape(b, 4, 1); evicting(b, 8, 1 << 30) }, "..mind      h4:7008 has a maxmemory-policy that evicts keys, has a maxmemory of only 1.0 GiB, unlike h1:7001;.."),
     ("the shape that it has", |b| shape(b, 3, 1), ""),
     ("one more shard", |b| shape(b, 4, 1), "new       h4:7008 with h3:7007; memory .."),
     ("a node that was added by hand", |b| { shape(b, 4, 1); b.meet(7) }, "new       h3:7007 with h4:7008; .."),
@@ -158,7 +199,7 @@ const PLANS: &[ClusterTestCase] = &[
 #[test]
 fn a_plan_shows_its_cost_or_what_speaks_against_it() {
     check(PLANS, |bench| {
-        let planned = plan_slots(&bench.scene(), goal(bench), &sizes());
+        let planned = plan_slots(&bench.scene(), &goal(bench), &sizes());
         match planned.refused.first() {
             Some(why) => format!("refused: {why}"),
             None => planned.lines.join("; "),
@@ -175,7 +216,7 @@ fn a_big_key_moves_only_atomically() {
     check(cases, |bench| {
         let mut sizes = sizes();
         sizes.get_mut(&4_999).unwrap().largest_key = 1 << 30;
-        let moves = plan_slots(&bench.scene(), goal(bench), &sizes).plan.moves;
+        let moves = plan_slots(&bench.scene(), &goal(bench), &sizes).plan.moves;
         let fate = if moves.iter().any(|one| one.slots.contains(4_999)) {
             "moves"
         } else {
@@ -195,7 +236,7 @@ fn step(bench: &mut MockCluster) -> String {
     };
     let (work, mut words) = match step.job.map(|job| *job) {
         Some(SlotJob::Plan) => (
-            adopt_slot_plan(&bench.scene(), plan_slots(&bench.scene(), goal(bench), &sizes())),
+            adopt_slot_plan(&bench.scene(), plan_slots(&bench.scene(), &goal(bench), &sizes())),
             "plan".to_owned(),
         ),
         Some(SlotJob::Begin(batch)) => {
@@ -203,6 +244,7 @@ fn step(bench: &mut MockCluster) -> String {
             (bench.scene().work_with(|work| work.batch = Some(batch)), words)
         }
         Some(SlotJob::Continue) => return "keys".to_owned(),
+        Some(SlotJob::Verify(_)) => return "verify".to_owned(),
         None => (
             step.work.map_or_else(|| bench.scene().work(), |work| *work),
             "record".to_owned(),
@@ -221,7 +263,7 @@ fn step(bench: &mut MockCluster) -> String {
 /// The work begins, and takes so many steps.
 fn work(bench: &mut MockCluster, steps: usize) {
     let mut work = bench.cluster().work.clone();
-    work.begin_slot_work(SlotWork::new(goal(bench), Timestamp(0)));
+    work.begin_slot_work(goal(bench));
     bench.put_work(work);
     (0..steps).for_each(|_| _ = step(bench));
 }
@@ -244,6 +286,13 @@ fn importing(bench: &mut MockCluster, has_failed: bool) {
         has_failed,
         error: "buffer is full".to_owned(),
     }];
+}
+
+fn arrive(bench: &mut MockCluster) {
+    importing(bench, false);
+    let moved = bench.answers(2).migrations.remove(0).slots;
+    bench.update_all_views(1, |line| line.slots = line.slots.without(&moved));
+    bench.update_all_views(2, |line| line.slots = Slots::union([&line.slots, &moved]));
 }
 
 fn come_back_alone(bench: &mut MockCluster) {
@@ -299,7 +348,12 @@ const STEPS: &[ClusterTestCase] = &[
     ("the migration runs", |b| importing(b, false), "wait: slots .. are copied"),
     ("it is cancelled", |b| { importing(b, false); cancel(b) }, "record; 2 CLUSTER MIGRATION CANCEL ALL"),
     ("Redis would try for ever", |b| importing(b, true), "record; 2 CLUSTER MIGRATION CANCEL ALL"),
-    ("three tries have failed", fail_thrice, "record: the resharding by memory was given up: .. in 3 tries: buffer is full"),
+    ("three tries have failed", fail_thrice, "record: the resharding by memory was given up: .. in 3 tries: buffer is full. ..masteruser..--key-by-key.."),
+    ("the target is about to evict", |b| { importing(b, false); evicting(b, 2, 1_100_000); step(b); }, "record; 2 CLUSTER MIGRATION CANCEL ALL"),
+    ("it has room", |b| { importing(b, false); evicting(b, 2, 1 << 30) }, "wait: slots .. are copied"),
+    ("slots that have arrived are verified", arrive, "verify"),
+    ("a replica was downgraded since the plan", |b| { work(b, 1); b.info(5).release = ServerRelease::redis("6.2.6"); step(b); }, "record: .. was given up: h3:7005, a replica of.."),
+    ("the replica that was to stay is drained since the plan", |b| { second_replica(b); work(b, 1); b.promote(5, 2); b.drain(2) }, "wait: h4:7008 stays until another replica is in sync, on a host that is not drained"),
     ("new nodes meet", |b| { shape(b, 4, 1); work(b, 1) }, "record; 8 CLUSTER MEET h1 7001; 7 CLUSTER MEET h1 7001"),
     ("a spare is gone: another plan", |b| { shape(b, 4, 1); work(b, 1); b.cut(7); (0..2).for_each(|_| _ = step(b)) }, "record: .. was given up: it takes 2 spares.."),
     ("new nodes leave again after a cancel", |b| { shape(b, 4, 1); work(b, 1); b.meet(8); cancel(b); step(b); }, "record: .. was cancelled; 8 CLUSTER RESET HARD"),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Node, PlannedWorkMode, ServerRelease};
+use cfgserver_model::{ClusterWork, Node, PlannedWorkMode, ServerRelease};
 use cfgserver_state::Command;
 
 use crate::testing::{ClusterTestCase, MockCluster, at, check, id};
@@ -32,15 +32,40 @@ pub(super) fn ask(bench: &mut MockCluster, action: &ClusterAction) -> String {
     ask_with(bench, action, &[&[1, 2], &[1, 2]])
 }
 
-fn kill_two(bench: &mut MockCluster) {
+fn add_witnesses(bench: &mut MockCluster) {
     let node = |number| Node {
         address: format!("10.0.0.{number}:26379"),
         ..Node::default()
     };
     let nodes: BTreeMap<_, _> = (1..=3).map(|number| (number, node(number))).collect();
     bench.commit(Command::Nodes { nodes });
+}
+
+fn kill_two(bench: &mut MockCluster) {
+    add_witnesses(bench);
     bench.kill(1);
     bench.kill(2);
+}
+
+/// Node 1 has been dead for two timeouts. Its replica was restarted, and so starts no election.
+pub(super) fn unelected(bench: &mut MockCluster) {
+    add_witnesses(bench);
+    bench.kill(1);
+    (bench.info(4).primary_link_up, bench.info(4).primary_link_down_ms) = (false, None);
+    bench.advance(4_000);
+}
+
+pub(super) fn lose_shard(bench: &mut MockCluster) {
+    bench.kill(4);
+    unelected(bench);
+}
+
+/// Node 1 was failed over before cfgserver first saw the Redis Cluster.
+pub(super) fn dead_before_import(bench: &mut MockCluster) {
+    bench.promote(4, 1);
+    bench.kill(1);
+    bench.update_all_views(1, |line| line.primary = None);
+    bench.set_record([2]);
 }
 
 /// Nodes 1 and 2 have been dead for two timeouts.
@@ -56,6 +81,9 @@ const PROMOTE_4: &[ClusterTestCase] = &[
     ("too soon", |b| { b.promote(4, 1); b.promote(1, 4) }, "ok: ..the move waits until 01:00:08 UTC.."),
     ("no node", |b| b.forget(4), "refused: h2:7004 is in no shard of carts"),
     ("other work", |b| _ = ask(b, &ClusterAction::Promote(at(5))), "refused: other work is under way in carts.."),
+    ("its primary is dead", unelected, "ok: shard 1: h1:7001 is silent for 4 s; ..h2:7004 is promoted by CLUSTER FAILOVER FORCE.."),
+    ("and it is empty", |b| { unelected(b); b.info(4).keys = 0 }, "refused: ..cfgserver redis-cluster abandon h1:7001"),
+    ("most primaries are dead", lose_majority, "refused: most primaries are dead: cfgserver redis-cluster takeover carts"),
     ("a newer release", |b| b.info(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not follow.."),
     ("all reasons at once", |b| { b.switch(PlannedWorkMode::Paused); b.kill(2); b.info(4).loading = true },
         "refused: planned work is paused..; h2:7002, the primary of shard 2, does not answer; h2:7004 is not in sync.."),
@@ -76,6 +104,9 @@ const REPLACE_1_BY_8: &[ClusterTestCase] = &[
 const TAKEOVER: &[ClusterTestCase] = &[
     ("all is well", |_| {}, "refused: 3 of 3 primaries answer: Redis elects by itself"),
     ("one is dead", |b| b.kill(1), "refused: 2 of 3 primaries answer: Redis elects by itself"),
+    ("its replica is not elected", unelected, "ok: ..1 replica is promoted by CLUSTER FAILOVER FORCE.."),
+    ("its replica is dead", lose_shard, "refused: shard 1 has no primary: ..cfgserver redis-cluster abandon h1:7001"),
+    ("a host name does not resolve", |b| super::unresolved(b, 3), "refused: a node announces the host name redis-3.."),
     ("two are dead", lose_majority,
         "ok: 2 of 3 primaries are dead..h2:7004 is ..behind..it takes over..node 3 of cfgserver..1 replica is promoted without a vote..Starting the dead nodes is better.."),
     ("not for long", kill_two, "refused: primaries count as dead after twice the cluster-node-timeout.."),
@@ -121,4 +152,49 @@ fn takeover_needs_the_word_of_other_nodes_of_cfgserver() {
             ask_with(bench, &action, reports)
         });
     }
+}
+
+#[test]
+#[rustfmt::skip]
+fn only_a_shard_without_any_copy_is_abandoned() {
+    let cases: &[ClusterTestCase] = &[
+        ("both nodes are dead", lose_shard, "ok: ..ALL KEYS of its 5000 slots are given up..h2:7002 serves them empty.."),
+        ("it runs", |_| {}, "refused: h1:7001 is no dead primary"),
+        ("a replica has the data", unelected, "refused: ..cfgserver redis-cluster promote h2:7004"),
+        ("a replica cannot be read", |b| { unelected(b); b.refuse(4) }, "refused: h2:7004 may have the data.."),
+        ("only cfgserver misses it", |b| { lose_shard(b); b.revive(1); b.cut(1) }, "refused: ..it may live"),
+    ];
+    check(cases, |bench| ask(bench, &ClusterAction::Abandon(at(1))));
+}
+
+#[test]
+#[rustfmt::skip]
+fn only_nodes_without_needed_data_are_forgotten() {
+    let cases: &[ClusterTestCase] = &[
+        ("dead before the import", dead_before_import, "ok: h1:7001, in no shard, is forgotten.."),
+        ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: h1:7001, a replica of shard 1, is forgotten.."),
+        ("it runs", |_| {}, "refused: h1:7001 runs, and has a shard or keys.."),
+        ("it has slots", lose_shard, "refused: h1:7001 has the slots of shard 1.."),
+    ];
+    check(cases, |bench| ask(bench, &ClusterAction::Forget(Some(at(1)))));
+    let cases: &[ClusterTestCase] = &[
+        ("none", |_| {}, "nothing: carts has no such node to forget"),
+        ("without an address", |b| { b.wipe(4); b.set_record([1]) }, "ok: node #4, which has no address, is forgotten"),
+    ];
+    check(cases, |bench| ask(bench, &ClusterAction::Forget(None)));
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_spare_is_released_where_it_is_recorded() {
+    fn freed(bench: &mut MockCluster) {
+        bench.configure(|config| config.spares.clear());
+        bench.put_work(ClusterWork { freed: BTreeSet::from([at(7)]), ..ClusterWork::default() });
+    }
+    let cases: &[ClusterTestCase] = &[
+        ("a former node", freed, "ok: h3:7007 is no longer a spare.."),
+        ("in the fleet file", |_| {}, "refused: h3:7007 is in the fleet file.."),
+        ("it joins", |b| { freed(b); b.claim("carts", 7); }, "refused: ..is becoming one"),
+    ];
+    check(cases, |bench| ask(bench, &ClusterAction::Release(at(7))));
 }

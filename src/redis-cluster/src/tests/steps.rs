@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{FailureFlag, GroupMode, PlannedWorkMode, ReplaceAfter, ServerRelease, Setting};
+use cfgserver_model::{
+    FailureFlag, GroupMode, LoadedKeys, PlannedWorkMode, ReplaceAfter, RunId, ServerRelease, Setting, Slots,
+};
 use cfgserver_state::{Command, PlannedWorkChange};
 
-use super::requests::{ask, lose_majority};
+use super::requests::{ask, dead_before_import, lose_majority, lose_shard, unelected};
 use super::slots;
 use crate::testing::{ClusterTestCase, MockCluster, REPLACE_AFTER_MS, at, check, host, id};
 use crate::{ClusterAction, ClusterDecision, next_step};
@@ -61,6 +63,13 @@ fn drained(bench: &mut MockCluster) {
     bench.advance(10_000);
 }
 
+/// Node 8 is a second replica of shard 1. Its host has no primary, and it starts no election.
+fn abstaining(bench: &mut MockCluster) {
+    bench.meet(8);
+    bench.make_replica(8, 1);
+    bench.answers(8).settings.replica_no_failover = Some(true);
+}
+
 fn undrain(bench: &mut MockCluster) {
     let (host, on) = (host(1), None);
     let change = PlannedWorkChange::EndDrain { host, on };
@@ -96,6 +105,14 @@ const MOVES: &[ClusterTestCase] = &[
     ("observed", |b| { wish(b, 4); b.configure(|config| config.settings.push(Setting::Mode(GroupMode::Observe))) }, "wait: carts is in mode observe"),
     ("a drain", |b| b.drain(1), "record [moving taken]; 4 CLUSTER FAILOVER"),
     ("not to a drained host", |b| { b.drain(1); b.drain(2); b.cut(5) }, "wait: shard 1: h2:7004 stands on a drained host"),
+    ("a lost shard holds up no other", |b| { b.kill(2); b.kill(5); b.drain(1) }, "record [moving taken]; 4 CLUSTER FAILOVER"),
+    ("not to a replica that abstains", |b| { abstaining(b); b.drain(1) }, "record [moving taken]; 4 CLUSTER FAILOVER"),
+    ("even while the other one lags", |b| { abstaining(b); b.info(4).primary_link_up = false; b.drain(1) }, "wait: ..h4:7008 has cluster-replica-no-failover yes.."),
+    ("unless all abstain", |b| { b.answers(4).settings.replica_no_failover = Some(true); b.drain(1) }, "..; 4 CLUSTER FAILOVER"),
+    ("or an operator names it", |b| { abstaining(b); wish(b, 8) }, "..; 8 CLUSTER FAILOVER"),
+    ("never to priority 0", |b| { b.info(4).priority = Some(0); b.drain(1) }, "wait: shard 1: h2:7004 has replica-priority 0"),
+    ("nor to a replica that has dropped keys", |b| { b.info(1).keys = 900; b.info(4).keys = 500; b.drain(1) }, "wait: shard 1: h2:7004 has only 500 of 900 keys.."),
+    ("Redis 6.2.6 stays paused", |b| { moving(b); b.promote(4, 1); b.info(1).release = ServerRelease::redis("6.2.6") }, "record [wishes]; 1 CLIENT UNPAUSE"),
     ("the primary stays away", drained, "rest"),
     ("and returns", |b| { drained(b); undrain(b) }, "record [moving taken]; 1 CLUSTER FAILOVER"),
     ("unless its release is too new", |b| { drained(b); undrain(b); b.info(1).release = ServerRelease::redis("8.8.0") }, "record []"),
@@ -132,6 +149,13 @@ fn retired(bench: &mut MockCluster) {
     steps(bench, 1);
 }
 
+/// The spare's handshake has had no reply for so long.
+fn unanswered(bench: &mut MockCluster, ms: u64) {
+    begun(bench);
+    bench.answers(7).view.has_handshake = true;
+    bench.advance(ms);
+}
+
 fn replace(bench: &mut MockCluster, node: u8) {
     let (old, by) = (at(node), None);
     ask(bench, &ClusterAction::Replace { old, by });
@@ -145,7 +169,17 @@ const REPLACEMENTS: &[ClusterTestCase] = &[
     ("only cfgserver misses it", |b| { b.cut(4); b.advance(REPLACE_AFTER_MS) }, "rest"),
     ("it is expected back", |b| { b.promote(5, 2); b.drain(2); due(b) }, "rest"),
     ("a dead primary", |b| { b.kill(1); b.advance(REPLACE_AFTER_MS) }, "rest"),
-    ("its primary is dead too", |b| { b.kill(1); due(b) }, "wait: h1:7001, the primary of shard 1, does not answer"),
+    ("its primary is dead too", |b| { b.kill(1); due(b) }, "rest"),
+    ("another shard is lost", |b| { b.kill(2); b.kill(5); due(b) }, "record [replacing]"),
+    ("another shard is about to elect", |b| { due(b); b.kill(2) }, "wait: h2:7002, the primary of shard 2, does not answer"),
+    ("its shard is lost meanwhile", |b| { met(b); b.poll(); b.kill(1) }, "record [retired]"),
+    ("it died before the import", |b| { dead_before_import(b); b.advance(REPLACE_AFTER_MS); steps(b, 1) }, "7 CLUSTER MEET h2 7004"),
+    ("it is back without its files", |b| { b.wipe(4); b.advance(REPLACE_AFTER_MS); steps(b, 1) }, "4 CLUSTER MEET h1 7001"),
+    ("a handshake may take a while", |b| unanswered(b, 19_000), "wait: shard 1: the spare h3:7007 meets the other nodes"),
+    ("but not for ever", |b| { unanswered(b, 20_000); steps(b, 1) }, "record [freed retired]; 7 CLUSTER RESET HARD"),
+    ("then the next spare", |b| { unanswered(b, 20_000); steps(b, 2); b.answers(7).view.id = id(9); b.answers(7).view.has_handshake = false; steps(b, 1) }, "8 CLUSTER MEET h1 7001"),
+    ("a spare that never connects", |b| { copied(b); b.info(7).primary_link_up = false; b.advance(20_000) }, "record [retired]"),
+    ("a long full resync", |b| { copied(b); let info = b.info(7); (info.primary_link_up, info.sync_in_progress) = (false, true); b.advance(300_000) }, "await: .."),
     ("the picture is incomplete", |b| { due(b); b.refuse(5) }, "wait: nothing is known of h3:7005"),
     ("no spare fits", |b| { due(b); b.cut(7); b.cut(8) }, "wait: shard 1: no spare fits.."),
     ("the spare meets the primary", begun, "7 CLUSTER MEET h1 7001"),
@@ -186,6 +220,11 @@ fn taken_over(bench: &mut MockCluster) {
     steps(bench, 1);
 }
 
+fn abandoned(bench: &mut MockCluster) {
+    lose_shard(bench);
+    ask(bench, &ClusterAction::Abandon(at(1)));
+}
+
 #[rustfmt::skip]
 const RECOVERIES: &[ClusterTestCase] = &[
     ("never by itself", lose_majority, "rest"),
@@ -198,6 +237,12 @@ const RECOVERIES: &[ClusterTestCase] = &[
     ("the primaries are back", |b| { given_up(b); b.revive(1); b.revive(2) }, "record []"),
     ("neighbours reach one again", |b| { given_up(b); b.revive(2); b.cut(2) }, "wait: shard 2: other nodes still reach its primary"),
     ("the word of the operator expires", |b| { given_up(b); b.advance(120_000) }, "record []"),
+    ("a replica that Redis does not elect", |b| { unelected(b); wish(b, 4) }, "record [moving recovery wishes]; 4 CLUSTER FAILOVER FORCE"),
+    ("by a takeover too", |b| { unelected(b); ask(b, &ClusterAction::Takeover { at: BTreeSet::new() }); }, "..; 4 CLUSTER FAILOVER FORCE"),
+    ("a shard is abandoned", abandoned, "2 CLUSTER ADDSLOTS 0 1 2 .."),
+    ("and its nodes are forgotten", |b| { abandoned(b); b.update_all_views(2, |line| line.slots = slots(0, 9_999)); b.update_all_views(1, |line| line.slots = Slots::default()); steps(b, 1) }, "2 CLUSTER FORGET #1;.."),
+    ("unless it is back in time", |b| { abandoned(b); b.revive(1) }, "record []"),
+    ("its empty replica takes over", |b| { unelected(b); b.info(4).keys = 0; ask(b, &ClusterAction::Abandon(at(1))); }, "..; 4 CLUSTER FAILOVER FORCE"),
     ("a new address", |b| b.readdress(4), "1 CLUSTER MEET h9 7004"),
     ("a replica asks a former address", |b| { let info = b.info(4); (info.primary, info.primary_link_up) = (Some(at(8)), false) }, "4 CLUSTER REPLICATE #1"),
     ("and its primary is empty",
@@ -207,4 +252,33 @@ const RECOVERIES: &[ClusterTestCase] = &[
 #[test]
 fn a_lost_majority_comes_back_with_as_few_takeovers_as_possible() {
     check(RECOVERIES, step);
+}
+
+/// The primary of shard 1 has had 1,000 keys, and restarts with so many.
+fn restart_with(bench: &mut MockCluster, keys: u64) {
+    (bench.info(1).keys, bench.info(4).keys) = (1_000, 1_000);
+    // The single key that it had at first is long ago.
+    for _ in 0..200 {
+        bench.info(1).primary_offset += 14;
+        bench.advance(10_000);
+    }
+    let info = bench.info(1);
+    (info.run_id, info.keys, info.loaded) = (RunId::new("new"), keys, LoadedKeys::Snapshot(keys));
+    bench.info(4).keys = keys;
+}
+
+#[rustfmt::skip]
+const RESTARTS: &[ClusterTestCase] = &[
+    ("empty", |b| restart_with(b, 0), "record [losses]"),
+    ("it is recorded once", |b| { restart_with(b, 0); steps(b, 1) }, "rest"),
+    ("and shown for a day", |b| { restart_with(b, 0); steps(b, 1); b.advance(86_400_000) }, "record []"),
+    ("with an old snapshot", |b| restart_with(b, 500), "record [losses]"),
+    ("with its data", |b| restart_with(b, 990), "rest"),
+    ("its replica may still be elected", |b| { restart_with(b, 0); b.info(4).primary_link_up = false }, "rest"),
+    ("clients have emptied it", |b| { b.info(1).keys = 1_000; b.poll(); b.info(1).keys = 0 }, "rest"),
+];
+
+#[test]
+fn a_primary_that_restarts_with_fewer_keys_is_recorded() {
+    check(RESTARTS, step);
 }

@@ -4,9 +4,7 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{
-    Address, KnownNodes, PromotionKind, RedisCluster, SettingOverrides, ShardMove, ShardNumber, Timestamp,
-};
+use cfgserver_model::{Address, KnownNodes, PromotionKind, RedisCluster, ShardMove, ShardNumber, Timestamp};
 
 use super::ChangeKind;
 use super::changes::{ObjectRecorder, inherited, texts};
@@ -33,7 +31,7 @@ pub(super) fn note(
     for value in old.config.differences(&new.config) {
         object.text(&value.name, value.from, value.to);
     }
-    let [before, after] = [old, new].map(|cluster| SettingOverrides::from(cluster.config.settings.clone()));
+    let [before, after] = [old, new].map(|cluster| cluster.config.overrides());
     inherited(object, &before, &after, now);
     nodes(object, &old.nodes, &new.nodes, old.work.moving.as_ref());
     work(object, old, new);
@@ -82,7 +80,17 @@ fn work(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster)
             true => "new addresses".to_owned(),
             false => format!("without {}", texts(recovery.dead.iter().filter_map(address))),
         };
-        object.option("takeover", None, Some(given_up));
+        let what = if recovery.heir.is_some() {
+            "shard abandoned"
+        } else {
+            "takeover"
+        };
+        object.option(what, None, Some(given_up));
+    }
+    for (shard, loss) in &new.work.losses {
+        if old.work.losses.get(shard) != Some(loss) {
+            object.option(&format!("keys lost in shard {shard}"), None, Some(loss.to_string()));
+        }
     }
     slots(object, old, new);
     if let Some(given_up) = new

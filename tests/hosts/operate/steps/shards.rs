@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::applies::plan_and_apply;
 use crate::moment::{last, within};
+use crate::operate::releases::Release;
 use crate::operate::run::Run;
-use crate::operate::shards::TIMEOUT_MS;
+use crate::operate::shards::{Shards, TIMEOUT_MS};
 
 const DONE: Duration = Duration::from_secs(60);
 
@@ -56,11 +57,7 @@ pub(super) fn replace(run: &mut Run) {
     server.process.kill();
     run.say(format!("{name}, a replica of {cluster}, is killed"));
     run.meanwhile();
-    let replaced = within(DONE, || {
-        last(500);
-        run.fleet.shards[at].complaint().is_none().then_some(())
-    });
-    if replaced.is_none() && run.is_alone() {
+    if !settles(run, at, DONE) && run.is_alone() {
         let status = run.fleet.command(&["status", cluster]).said();
         run.violate(format!("{name} is not replaced: {status}"));
     }
@@ -94,22 +91,29 @@ pub(super) fn lose_majority(run: &mut Run) {
     }
 }
 
+/// Gives one shard twice the data of the others.
+fn unbalance(run: &mut Run, at: usize, full: usize) {
+    const DELETE: &str = "for _, key in ipairs(redis.call('KEYS', 'ballast:*')) do redis.pcall('DEL', key) end";
+    const WRITE: &str = "for n = 1, ARGV[1] do redis.pcall('SET', 'ballast:' .. n, string.rep('v', 500)) end";
+    let shards = &run.fleet.shards[at];
+    let database = shards.databases().last().unwrap();
+    for primary in shards.primaries() {
+        let keys = if primary == full { "6000" } else { "3000" };
+        shards.servers[primary].call_in(database, &["EVAL", DELETE, "0"]);
+        shards.servers[primary].call_in(database, &["EVAL", WRITE, "0", keys]);
+    }
+    run.say(format!("{} is uneven", shards.name));
+}
+
 /// One shard gets most of the data, and slots move until the shards are even.
 pub(super) fn reshard(run: &mut Run) {
-    const DELETE: &str = "for _, key in ipairs(redis.call('KEYS', 'ballast:*')) do redis.pcall('DEL', key) end";
-    const WRITE: &str = "for n = 1, 3000 do redis.pcall('SET', 'ballast:' .. n, string.rep('v', 500)) end";
     let (at, cluster) = any_cluster(run);
-    let (shards, full) = (&run.fleet.shards[at], run.chance.index(3));
-    for (place, primary) in shards.primaries().into_iter().enumerate() {
-        shards.servers[primary].call(&["EVAL", DELETE, "0"]);
-        shards.servers[primary].call(&[
-            "EVAL",
-            &WRITE.replace("3000", if place == full { "6000" } else { "3000" }),
-            "0",
-        ]);
-    }
-    run.say(format!("{cluster} is uneven"));
-    let done = run.command(&["redis-cluster", "reshard", cluster, "--yes"]);
+    let full = run.fleet.shards[at].primaries().get(run.chance.index(3)).copied();
+    unbalance(run, at, full.unwrap_or(0));
+    let options: &[&str] = run
+        .chance
+        .pick::<&[&str]>(&[&[], &["--key-by-key"], &["--rate", "200kb"]]);
+    let done = run.command(&[&["redis-cluster", "reshard", cluster, "--yes"], options].concat());
     if run.is_alone()
         && (done.code != 0
             || run
@@ -157,4 +161,156 @@ pub(super) fn open_slot(run: &mut Run) {
     }
     run.say(format!("slot {slot} of {cluster} is left open"));
     run.insist(&["redis-cluster", "close", cluster, "--yes"]);
+}
+
+/// Whether all is well with a Redis Cluster, or becomes so in time.
+fn settles(run: &mut Run, at: usize, limit: Duration) -> bool {
+    let settled = within(limit, || {
+        last(300);
+        run.fleet.shards[at].complaint().is_none().then_some(())
+    });
+    settled.is_some()
+}
+
+/// Each Redis Cluster gives a spare, which may be a former node, to the other one. Then both replace a replica at the same time.
+pub(super) fn exchange_spares(run: &mut Run) {
+    let [one, other] = &mut run.fleet.shards[..] else {
+        return;
+    };
+    let Some((own, others)) = one.spares().first().copied().zip(other.spares().first().copied()) else {
+        return;
+    };
+    // A change of shards that is under way has planned with them.
+    if one.complaint().or_else(|| other.complaint()).is_some() {
+        return;
+    }
+    let [given, taken] = [&mut one.servers[own], &mut other.servers[others]].map(|server| {
+        server.process.kill();
+        (server.host.clone(), server.address.port())
+    });
+    one.renew(own, (&taken.0, taken.1), &run.fleet.programs);
+    other.renew(others, (&given.0, given.1), &run.fleet.programs);
+    run.fleet.shards.iter().for_each(Shards::announce);
+    run.say(format!(
+        "the spares on {} and {} change their owners",
+        given.0.name, taken.0.name
+    ));
+    run.fleet.write_shards();
+    plan_and_apply(run, &[]);
+    for at in 0..2 {
+        if let Some(replica) = any_replica(run, at) {
+            let address = run.fleet.shards[at].servers[replica].address.to_string();
+            // It is refused if the only spares stand on the host of the primary.
+            run.fleet
+                .command(&["redis-cluster", "replace", &address, "--yes", "--no-wait"]);
+        }
+    }
+}
+
+/// A replica is upgraded and promoted by hand, so that its shard has an older replica. Slots are asked to move. Then the upgrade
+/// is taken back: the node returns with the former release and without its files.
+pub(super) fn mix_releases(run: &mut Run) {
+    let (at, cluster) = (0, run.fleet.shards[0].name);
+    let Some(replica) = any_replica(run, at).filter(|_| run.is_alone()) else {
+        return run.meanwhile();
+    };
+    let shards = &mut run.fleet.shards[at];
+    let source = shards.servers[replica].source();
+    let Some(primary) = shards.servers.iter().position(|server| Some(server.address) == source) else {
+        return;
+    };
+    shards.servers[replica].stop();
+    shards.servers[replica].release = Release::Redis8;
+    shards.servers[replica].start(&run.fleet.programs);
+    run.say(format!("a shard of {cluster} gets a primary of {}", Release::Redis8));
+    for leader in [replica, primary] {
+        settles(run, at, DONE);
+        // Sooner, Redis would elect it by the votes of the last election.
+        last(4 * TIMEOUT_MS);
+        run.fleet.shards[at].servers[leader].call(&["CLUSTER", "FAILOVER"]);
+        within(DONE, || {
+            run.fleet.shards[at].primaries().contains(&leader).then_some(())
+        });
+        // It may be refused. The keys show whether it should have been.
+        unbalance(run, at, leader);
+        run.fleet.command(&["redis-cluster", "reshard", cluster, "--yes"]);
+    }
+    let shards = &mut run.fleet.shards[at];
+    shards.servers[replica].process.kill();
+    let (host, port) = (
+        shards.servers[replica].host.clone(),
+        shards.servers[replica].address.port(),
+    );
+    shards.renew(replica, (&host, port), &run.fleet.programs);
+    last(TIMEOUT_MS);
+    if !settles(run, at, DONE) {
+        run.violate(format!("{cluster} does not take its node back"));
+    }
+}
+
+/// The fleet file makes a Redis Cluster a cache, and clients fill it. Primaries and slots are asked to move while it evicts.
+pub(super) fn fill_cache(run: &mut Run) {
+    const FILL: &str =
+        "for n = 1, 900 do redis.pcall('SET', 'cached:' .. ARGV[1] .. n, string.rep('v', 20000), 'EX', 600) end";
+    const DROP: &str = "for _, key in ipairs(redis.call('KEYS', 'cached:*')) do redis.pcall('DEL', key) end";
+    let (at, cluster) = any_cluster(run);
+    let limit = |run: &mut Run, limit: &str| {
+        let settings = [("maxmemory", limit), ("maxmemory-policy", "volatile-lru")];
+        run.fleet.shards[at].settings = settings.map(|(name, value)| (name, value.to_owned())).into();
+        run.fleet.write_shards();
+        plan_and_apply(run, &[]);
+    };
+    let on_primaries = |run: &Run, words: &[&str]| {
+        let shards = &run.fleet.shards[at];
+        shards
+            .primaries()
+            .into_iter()
+            .for_each(|primary| _ = shards.servers[primary].call(words));
+    };
+    run.say(format!("{cluster} becomes a full cache"));
+    limit(run, "24mb");
+    for round in 0..6 {
+        on_primaries(run, &["EVAL", FILL, "0", &format!("{round}-")]);
+    }
+    settles(run, at, DONE / 6);
+    if let Some(replica) = any_replica(run, at) {
+        order(run, "promote", (at, replica));
+    }
+    // Without room it is refused, or given up.
+    run.fleet.command(&["redis-cluster", "reshard", cluster, "--yes"]);
+    on_primaries(run, &["EVAL", DROP, "0"]);
+    limit(run, "0");
+}
+
+/// A shard loses power, and only its replica comes back at first. Redis never elects that one.
+pub(super) fn lose_shard(run: &mut Run) {
+    let (at, cluster) = any_cluster(run);
+    let Some(replica) = any_replica(run, at) else { return };
+    let shards = &mut run.fleet.shards[at];
+    let (source, address) = (
+        shards.servers[replica].source(),
+        shards.servers[replica].address.to_string(),
+    );
+    let Some(primary) = shards.servers.iter_mut().find(|server| Some(server.address) == source) else {
+        return;
+    };
+    primary.process.kill();
+    let host = primary.ip();
+    shards.servers[replica].process.kill();
+    shards.servers[replica].start(&run.fleet.programs);
+    run.say(format!(
+        "a shard of {cluster} has only {address} left, which was restarted"
+    ));
+    let mut said = String::new();
+    let promoted = within(if run.is_alone() { DONE } else { DONE / 6 }, || {
+        last(1_000);
+        let done = run.fleet.command(&["redis-cluster", "promote", &address, "--yes"]);
+        said = done.said();
+        (done.code == 0).then_some(())
+    });
+    if promoted.is_none() && run.is_alone() {
+        run.violate(format!("{address} is not promoted: {said}"));
+    }
+    run.meanwhile();
+    run.fleet.launch_others(host);
 }

@@ -12,6 +12,8 @@ const SUFFERED = new Set([
   'cluster-primary-down',
   'cluster-slots-uncovered',
   'cluster-refuses-clients',
+  'cluster-refuses-writes',
+  'cluster-merged',
 ]);
 
 // Clients may get errors, and the nodes cannot tell. These are problems or notes.

@@ -6,7 +6,9 @@ use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{
     ClusterNodeId, ClusterSettings, DurationMs, GroupMode, NodeReachability, ObservedClusterNode, ShardNumber,
 };
-use cfgserver_redis_cluster::{ClusterInput, choose_spare, misdirected_replicas, readdressed_nodes, spare_blocker};
+use cfgserver_redis_cluster::{
+    ClusterInput, choose_spare, misdirected_replicas, readdressed_nodes, spare_blocker, way_out,
+};
 
 use super::places;
 use crate::status::drains::is_downtime_expected;
@@ -20,15 +22,19 @@ named_enum! {
     /// The kinds of problems, the worst first.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub(super) enum Problem {
+        Merged = "cluster-merged",
         NoMajority = "cluster-no-majority",
         PrimaryDown = "cluster-primary-down",
         Uncovered = "cluster-slots-uncovered",
         Disputed = "cluster-slots-disputed",
         NewAddresses = "cluster-new-addresses",
         Refuses = "cluster-refuses-clients",
+        RefusesWrites = "cluster-refuses-writes",
         Unknown = "cluster-node-unknown",
         NodeDown = "cluster-node-down",
         OneCopy = "cluster-one-copy",
+        MissingKeys = "cluster-missing-keys",
+        FewReplicas = "cluster-too-few-replicas",
         Strayed = "cluster-replica-strayed",
         Disagree = "cluster-nodes-disagree",
         Open = "cluster-slots-open",
@@ -62,6 +68,7 @@ pub(super) fn collect_findings(sources: &StatusInput<'_>, input: &ClusterInput<'
     found.slots();
     found.slot_work();
     found.nodes();
+    found.data();
     input.snapshot.shards.keys().for_each(|shard| found.shard(*shard));
     places::add(&mut found);
     found.outsiders();
@@ -179,6 +186,21 @@ impl Findings<'_> {
                 _ => {}
             }
         }
+        if let Some(why) = input.unresolved_name() {
+            let what = count(picture.unresolved_names().count() as u64, "node");
+            self.problem(
+                Problem::Unknown,
+                "nodes cannot be read",
+                what,
+                format!("cannot be reached: {why}"),
+            );
+        }
+        let ghosts = picture.ghosts().count() as u64;
+        if ghosts > 0 {
+            let name = shell::operand(&input.cluster.name);
+            let text = format!("dead, and without an address: cfgserver redis-cluster forget {name}");
+            self.note("cluster-node-idle", count(ghosts, "node"), text);
+        }
         for (replica, _, primary) in misdirected_replicas(picture) {
             let asks = replica
                 .info()
@@ -224,13 +246,27 @@ impl Findings<'_> {
         {
             return format!("; {} is replacing it", replacing.spare_address);
         }
-        let Some((ms, shard)) = input.replaced_in_ms(id).zip(node.shard) else {
-            return String::new();
+        let address = node.address;
+        let take_back = format!("; an empty instance runs there now: cfgserver redis-cluster replace {address}");
+        let take_back = Some(take_back).filter(|_| input.is_taken_over(node));
+        let Some((ms, shard)) = input.replaced_in_ms(id).zip(input.shard_to_fill(id)) else {
+            let forget = node
+                .shard
+                .is_none()
+                .then(|| format!("; to remove it: cfgserver redis-cluster forget {address}"));
+            return take_back.or(forget).unwrap_or_default();
         };
-        match input
-            .planned_work_blocker()
-            .map_or_else(|| choose_spare(input, shard, id), Err)
-        {
+        let no_source = || input.is_stuck(shard).then(|| format!("shard {shard} has no primary"));
+        let blocker = input.planned_work_blocker().or_else(no_source);
+        let blocker = blocker.or_else(|| input.instability().filter(|_| ms == 0));
+        match blocker.map_or_else(|| choose_spare(input, shard, id), Err) {
+            Ok(spare) if spare == address => {
+                format!(
+                    "{}, or wait for {}",
+                    take_back.unwrap_or_default(),
+                    format_duration(ms.max(1_000))
+                )
+            }
             Ok(spare) => format!("; {spare} replaces it in {}", format_duration(ms.max(1_000))),
             Err(why) => format!("; it is not replaced: {why}"),
         }
@@ -246,10 +282,7 @@ impl Findings<'_> {
             Vec::from_iter(picture.replicas(shard).map(|(_, node)| node)),
         );
         if let Some(ms) = primary.down_ms() {
-            let fate = match replicas.iter().any(|node| node.is_up()) {
-                true => "no replica was elected yet",
-                false => "no other node has its data, so it is not replaced: start it",
-            };
+            let fate = way_out(self.input, shard);
             let unserved = count(primary.slots.count(), "slot");
             let text = format!(
                 "has no primary: {} is down for {}, {unserved} unserved; {fate}",
@@ -267,6 +300,14 @@ impl Findings<'_> {
             .moving
             .as_ref()
             .is_some_and(|moving| moving.shard == shard);
+        let wanted = self.input.cluster.config.shape.replicas.map_or(0, usize::from);
+        if (1..wanted).contains(&replicas.len()) && !self.input.cluster.work.is_pending() {
+            let text = format!(
+                "has {} of the {wanted} in the fleet file: cfgserver apply --overwrite FILE",
+                count(replicas.len() as u64, "replica")
+            );
+            self.problem(Problem::FewReplicas, "shards have too few replicas", what.clone(), text);
+        }
         if !primary.is_up()
             || is_moving
             || replicas.iter().any(is_unknown)
@@ -327,7 +368,8 @@ impl Findings<'_> {
             .first()
             .filter(|_| input.snapshot.waits_ms >= STUCK_AFTER_MS && cluster.work.is_pending())
         {
-            let text = format!("has waited for {}: {why}", format_duration(input.snapshot.waits_ms));
+            let (waited, name) = (format_duration(input.snapshot.waits_ms), shell::operand(&cluster.name));
+            let text = format!("has waited for {waited}: {why}. To end it: cfgserver changes cancel {name}");
             self.note("cluster-work-held", "work".to_owned(), text);
         }
     }

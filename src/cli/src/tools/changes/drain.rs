@@ -13,6 +13,7 @@ use cfgserver_leader::planned_work::{DrainPhase, DrainPlan, DrainRow, STUCK_AFTE
 use cfgserver_model::text::{count, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{DurationMs, Timestamp};
 
+use super::progress_bar::{Progress, ProgressUnit, WorkBar};
 use super::run::{
     POLL_INTERVAL, is_confirmed, remaining_work_with_retry, report_refusal, run_command, send_change, send_command,
 };
@@ -80,11 +81,12 @@ async fn wait_until_ready(
     plan: &DrainPlan,
 ) -> anyhow::Result<u8> {
     let clock = Clock::start();
-    let mut shown = None;
+    let (mut shown, mut bar) = (None, WorkBar::default());
     let mut pause_ms = 0;
     loop {
         let rows = rows(nodes, &plan.hosts).await?;
         if rows.len() < plan.hosts.len() {
+            drop(bar);
             complain!("cfgserver: another operator has ended the drain: the host must not be rebooted");
             return Ok(EXIT_FAILED);
         }
@@ -100,9 +102,14 @@ async fn wait_until_ready(
             count(plan.moves, "primary")
         );
         if left > 0 && left < plan.moves && shown != Some(left) {
-            say(&format!("{time}  {moved} moved\n"));
+            bar.around(|| say(&format!("{time}  {moved} moved\n")));
             shown = Some(left);
         }
+        bar.show((left > 0).then(|| Progress {
+            unit: ProgressUnit::Primaries,
+            done: plan.moves.saturating_sub(left),
+            total: plan.moves,
+        }));
         let hosts = plan.hosts.join(", ");
         if rows.iter().all(|row| row.phase == DrainPhase::Ready) {
             if plan.moves > 0 {
@@ -127,6 +134,7 @@ async fn wait_until_ready(
         };
         let held: Vec<&DrainRow> = rows.iter().filter(|row| row.waits_ms >= patience_ms).collect();
         if !held.is_empty() {
+            drop(bar);
             for why in held.iter().flat_map(|row| &row.waits) {
                 nodes.print_error(&format!("cfgserver: held: {why}"));
             }

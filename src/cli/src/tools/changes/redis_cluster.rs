@@ -1,4 +1,4 @@
-//! `cfgserver redis-cluster promote`, `replace`, `takeover`, `close` and `reshard`: each shows its
+//! The subcommands of `cfgserver redis-cluster`: each shows its
 //! plan, asks for confirmation where needed, and waits for the result.
 
 use std::io::{IsTerminal, stdin};
@@ -13,7 +13,7 @@ use cfgserver_client::terminal::{confirm_with, say, say_document};
 use cfgserver_io::clock::Clock;
 use cfgserver_leader::planned_work::PlannedRow;
 use cfgserver_model::text::shell;
-use cfgserver_model::{Address, DurationMs, Slots};
+use cfgserver_model::{Address, DurationMs, MigrationRate, Slots};
 use cfgserver_redis_cluster::ClusterPlan;
 use clap::{Args, ValueEnum};
 
@@ -34,6 +34,10 @@ Examples:
   cfgserver redis-cluster takeover carts --at 10.4.0.1:7001,...      # all nodes have new addresses
   cfgserver redis-cluster close carts                                # slots are open
   cfgserver redis-cluster reshard carts --check                      # what it takes to make the shards even
+  cfgserver redis-cluster reshard carts --rate 20mb                  # at most 20 MiB a second
+  cfgserver redis-cluster abandon 10.2.0.4:7001                      # this primary of a cache is lost with its replicas
+  cfgserver redis-cluster forget 10.2.0.4:7001                       # this dead node does not come back
+  cfgserver redis-cluster release 10.2.0.4:7001                      # this former node is needed elsewhere
 
 cfgserver status NAME shows a Redis Cluster; drain and balance move its primaries as those of groups.
 The number of its shards and replicas stands in the fleet file.
@@ -115,6 +119,39 @@ pub struct ReshardOptions {
     /// What the shards are to have alike. Load is known where the servers have cluster-slot-stats-enabled
     #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
     by: ReshardMetric,
+    /// Migrate at most so many bytes a second, key by key [default: migration-rate of the fleet file]
+    #[arg(long, value_name = "SIZE")]
+    rate: Option<MigrationRate>,
+    /// Migrate key by key, even if the servers can migrate atomically
+    #[arg(long)]
+    key_by_key: bool,
+    #[command(flatten)]
+    asking: ClusterOperationFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct AbandonOptions {
+    /// The dead primary of the shard
+    #[arg(value_name = "HOST:PORT")]
+    primary: Address,
+    #[command(flatten)]
+    asking: ClusterOperationFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct ForgetNodeOptions {
+    /// The node; or the Redis Cluster, for all its dead nodes without slots
+    #[arg(value_name = "HOST:PORT|NAME")]
+    subject: String,
+    #[command(flatten)]
+    asking: ClusterOperationFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct ReleaseOptions {
+    /// The spare
+    #[arg(value_name = "HOST:PORT")]
+    spare: Address,
     #[command(flatten)]
     asking: ClusterOperationFlags,
 }
@@ -127,9 +164,11 @@ pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &ClusterCli
     let work = ClusterOperation {
         args: vec!["PROMOTE", &replica],
         asking: &options.asking,
-        // Nothing is lost, as with `cfgserver failover`.
-        confirm: &|| Ok(true),
-        is_done: &|status| status.instances.iter().any(is_it),
+        // A switchover is not confirmed, as with `cfgserver failover`.
+        confirm: &|plan| {
+            Ok(!plan.loses_writes || is_confirmed(options.asking.yes, "redis-cluster promote", "Promote it?")?)
+        },
+        is_done: &|status, _| status.instances.iter().any(is_it),
         done: format!("{replica} is the primary"),
     };
     run_command(nodes, work.run(operator, nodes))
@@ -143,8 +182,12 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
     let work = ClusterOperation {
         args: ["REPLACE", &old].into_iter().chain(by).collect(),
         asking: &options.asking,
-        confirm: &|| is_confirmed(options.asking.yes, "redis-cluster replace", "Replace it?"),
-        is_done: &|status| status.instances.iter().all(|row| row.address != old),
+        confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster replace", "Replace it?"),
+        is_done: &|status, plan| {
+            // Its successor may have its address. Nodes before 0.5.0 do not name its id.
+            let is_old = |row: &ClusterNodeRow| row.id == plan.node || plan.node.is_empty() && row.address == old;
+            !status.instances.iter().any(is_old)
+        },
         done: format!("{old} is replaced"),
     };
     run_command(nodes, work.run(operator, nodes))
@@ -158,19 +201,68 @@ pub fn recover(options: &ClusterTakeoverOptions, operator: &Operator, nodes: &Cl
         Vec::from_iter(options.at.iter().map(ToString::to_string)),
     );
     let at = at.iter().flat_map(|at| ["AT", at]);
-    let is_wanted = || {
-        if !options.asking.yes && !stdin().is_terminal() {
-            bail!(NeedsOption("redis-cluster takeover needs --yes".to_owned()));
-        }
-        Ok(options.asking.yes
-            || confirm_with("Type the name of the Redis Cluster to go on: ", |answer| answer == name)?)
-    };
     let work = ClusterOperation {
         args: ["TAKEOVER", name].into_iter().chain(at).collect(),
         asking: &options.asking,
-        confirm: &is_wanted,
-        is_done: &|status| status.redis_cluster.slots_served == u64::from(Slots::COUNT),
+        confirm: &|plan| is_confirmed_by_name(&options.asking, "takeover", plan),
+        is_done: &|status, _| status.redis_cluster.slots_served == u64::from(Slots::COUNT),
         done: "all slots are served".to_owned(),
+    };
+    run_command(nodes, work.run(operator, nodes))
+}
+
+/// Asks for the name of the Redis Cluster, before a step that loses data.
+fn is_confirmed_by_name(asking: &ClusterOperationFlags, verb: &str, plan: &ClusterPlan) -> anyhow::Result<bool> {
+    if !asking.yes && !stdin().is_terminal() {
+        bail!(NeedsOption(format!("redis-cluster {verb} needs --yes")));
+    }
+    let question = "Type the name of the Redis Cluster to go on: ";
+    Ok(asking.yes || confirm_with(question, |answer| answer == plan.name)?)
+}
+
+/// Runs `cfgserver redis-cluster abandon`, which serves the slots of a lost shard again. Returns the
+/// exit code.
+pub fn abandon(options: &AbandonOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let primary = options.primary.to_string();
+    let work = ClusterOperation {
+        args: vec!["ABANDON", &primary],
+        asking: &options.asking,
+        confirm: &|plan| is_confirmed_by_name(&options.asking, "abandon", plan),
+        is_done: &|status, _| {
+            status
+                .instances
+                .iter()
+                .all(|row| row.address != primary || row.slots == 0)
+        },
+        done: format!("the slots of {primary} are served again"),
+    };
+    run_command(nodes, work.run(operator, nodes))
+}
+
+/// Runs `cfgserver redis-cluster forget`, which removes dead nodes. Returns the exit code.
+pub fn forget_node(options: &ForgetNodeOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let work = ClusterOperation {
+        args: vec!["FORGET", &options.subject],
+        asking: &options.asking,
+        confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster forget", "Go on?"),
+        is_done: &|status, plan| status.instances.iter().all(|row| row.id != plan.node),
+        done: "forgotten".to_owned(),
+    };
+    run_command(nodes, work.run(operator, nodes))
+}
+
+/// Runs `cfgserver redis-cluster release`, which gives up a spare. Returns the exit code.
+pub fn release(options: &ReleaseOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let spare = options.spare.to_string();
+    let work = ClusterOperation {
+        args: vec!["RELEASE", &spare],
+        asking: &ClusterOperationFlags {
+            no_wait: true,
+            ..options.asking
+        },
+        confirm: &|_| Ok(true),
+        is_done: &|_, _| true,
+        done: String::new(),
     };
     run_command(nodes, work.run(operator, nodes))
 }
@@ -183,7 +275,7 @@ pub fn close(options: &CloseOptions, operator: &Operator, nodes: &ClusterClient)
     let work = ClusterOperation {
         args: ["CLOSE", &options.name].into_iter().chain(keep).collect(),
         asking: &options.asking,
-        confirm: &|| is_confirmed(options.asking.yes, "redis-cluster close", "Close them?"),
+        confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster close", "Close them?"),
         is_done: &has_moved_slots,
         done: "the slots are closed".to_owned(),
     };
@@ -197,17 +289,25 @@ pub fn reshard(options: &ReshardOptions, operator: &Operator, nodes: &ClusterCli
         ReshardMetric::Memory => "MEMORY",
         ReshardMetric::Load => "LOAD",
     };
+    let rate = options.rate.map(|rate| rate.to_string());
+    let migration = rate
+        .iter()
+        .flat_map(|rate| ["RATE", rate])
+        .chain(options.key_by_key.then_some("KEY-BY-KEY"));
     let work = ClusterOperation {
-        args: vec!["RESHARD", &options.name, "BY", by],
+        args: ["RESHARD", &options.name, "BY", by]
+            .into_iter()
+            .chain(migration)
+            .collect(),
         asking: &options.asking,
-        confirm: &|| is_confirmed(options.asking.yes, "redis-cluster reshard", "Move them?"),
+        confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster reshard", "Move them?"),
         is_done: &has_moved_slots,
         done: "the slots have moved".to_owned(),
     };
     run_command(nodes, work.run(operator, nodes))
 }
 
-fn has_moved_slots(status: &RedisClusterStatus) -> bool {
+fn has_moved_slots(status: &RedisClusterStatus, _: &ClusterPlan) -> bool {
     status.redis_cluster.slot_change.is_none() && status.halted.is_empty()
 }
 
@@ -220,11 +320,15 @@ pub(crate) async fn wait_for_shape(nodes: &ClusterClient, name: &str, json: bool
             json,
             ..ClusterOperationFlags::default()
         },
-        confirm: &|| Ok(true),
+        confirm: &|_| Ok(true),
         is_done: &has_moved_slots,
         done: format!("redis cluster {name} has its shards and replicas"),
     };
-    work.wait(nodes, name).await
+    let plan = ClusterPlan {
+        name: name.to_owned(),
+        ..ClusterPlan::default()
+    };
+    work.wait(nodes, &plan).await
 }
 
 /// One operation on a Redis Cluster, from plan and confirmation to result.
@@ -233,10 +337,10 @@ struct ClusterOperation<'a> {
     args: Vec<&'a str>,
     asking: &'a ClusterOperationFlags,
     /// Asks the operator whether to proceed.
-    confirm: &'a dyn Fn() -> anyhow::Result<bool>,
+    confirm: &'a dyn Fn(&ClusterPlan) -> anyhow::Result<bool>,
     /// Whether the status shows the intended result. Needed because work also ends when it is
     /// cancelled or becomes impossible.
-    is_done: &'a dyn Fn(&RedisClusterStatus) -> bool,
+    is_done: &'a dyn Fn(&RedisClusterStatus, &ClusterPlan) -> bool,
     /// Message printed on success.
     done: String,
 }
@@ -257,18 +361,19 @@ impl ClusterOperation<'_> {
         if !plan.changes || self.asking.check {
             return Ok(if plan.changes { EXIT_PENDING } else { EXIT_OK });
         }
-        if !(self.confirm)()? {
+        if !(self.confirm)(&plan)? {
             return Ok(EXIT_FAILED);
         }
-        let ClusterPlan { name, .. } =
+        let plan: ClusterPlan =
             send_change(operator, nodes, &[&words[..], &["REASON", &operator.reason]].concat()).await?;
         if self.asking.no_wait {
             return Ok(EXIT_OK);
         }
-        self.wait(nodes, &name).await
+        self.wait(nodes, &plan).await
     }
 
-    async fn wait(&self, nodes: &ClusterClient, name: &str) -> anyhow::Result<u8> {
+    async fn wait(&self, nodes: &ClusterClient, plan: &ClusterPlan) -> anyhow::Result<u8> {
+        let name = plan.name.as_str();
         let (clock, mut progress) = (Clock::start(), ProgressPrinter::default());
         let mut worked_at = clock.now();
         loop {
@@ -276,6 +381,7 @@ impl ClusterOperation<'_> {
             left.redis_clusters.retain(|row| row.name == name);
             if let Some(row) = left.redis_clusters.first() {
                 if row.is_held() {
+                    drop(progress);
                     row.waits
                         .iter()
                         .for_each(|why| nodes.print_error(&format!("cfgserver: held: {why}")));
@@ -293,17 +399,21 @@ impl ClusterOperation<'_> {
                 .query_document::<RedisClusterStatus>(&["CFG", "STATUS", name])
                 .await?
             {
-                if (self.is_done)(&status) {
+                progress.clear();
+                if (self.is_done)(&status, plan) {
                     if !self.asking.json {
                         say(&format!("{}\n", self.done));
                     }
                     return Ok(EXIT_OK);
                 }
                 // Only work on slots says why it has ended.
-                if (self.is_done)(&RedisClusterStatus {
-                    halted: String::new(),
-                    ..status.clone()
-                }) {
+                if (self.is_done)(
+                    &RedisClusterStatus {
+                        halted: String::new(),
+                        ..status.clone()
+                    },
+                    plan,
+                ) {
                     nodes.print_error(&format!("cfgserver: {}", status.halted));
                     return Ok(EXIT_FAILED);
                 }

@@ -15,6 +15,7 @@ use cfgserver_model::{DurationMs, Instant, Timestamp};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;
 
+use super::progress_bar::{Progress, WorkBar};
 use super::{ChangesAction, ChangesOutput, ForgetProxyOptions};
 
 /// Polling interval of `changes --watch`.
@@ -178,10 +179,7 @@ async fn show(nodes: &ClusterClient, group: Option<&str>, printing: ChangesOutpu
         match printing {
             ChangesOutput::Json => say(&format!("{}\n", serde_json::to_string(&status)?)),
             ChangesOutput::Once => nodes.print(&format!("{}\n", status.lines(clock.wall()).join("\n"))),
-            ChangesOutput::Watch => {
-                let lines = progress.lines(&status, clock.wall(), clock.now());
-                lines.iter().for_each(|lines| nodes.print(lines));
-            }
+            ChangesOutput::Watch => progress.print(&status, &clock, nodes),
         }
         if status.is_done() || printing != ChangesOutput::Watch {
             return Ok(if status.is_done() { EXIT_OK } else { EXIT_PENDING });
@@ -199,6 +197,7 @@ const COUNTER_REFRESH_MS: DurationMs = 10_000;
 pub(crate) struct ProgressPrinter {
     steps: Option<PlannedStatus>,
     printed_at: Instant,
+    bar: WorkBar,
 }
 
 impl ProgressPrinter {
@@ -216,13 +215,26 @@ impl ProgressPrinter {
         Some(format!("{time}  {}\n", lines.join("\n          ")))
     }
 
+    /// Prints the remaining work if that is due, and draws the bar below it.
+    fn print(&mut self, status: &PlannedStatus, clock: &Clock, nodes: &ClusterClient) {
+        if let Some(lines) = self.lines(status, clock.wall(), clock.now()) {
+            self.bar.around(|| nodes.print(&lines));
+        }
+        self.bar
+            .show(Progress::of(status).filter(|_| io::stdout().is_terminal()));
+    }
+
+    /// Erases the bar, before other output.
+    pub(crate) fn clear(&mut self) {
+        self.bar.show(None);
+    }
+
     /// Prints the progress on a terminal. Otherwise logs only newly blocked groups, which need an
     /// operator.
     pub(crate) fn show(&mut self, status: &PlannedStatus, clock: &Clock, nodes: &ClusterClient) {
         let wall = clock.wall();
         if std::io::stdout().is_terminal() {
-            let lines = self.lines(status, wall, clock.now());
-            return lines.iter().for_each(|lines| nodes.print(lines));
+            return self.print(status, clock, nodes);
         }
         for (group, reason) in self.held(status) {
             let (date, time) = wall.date_and_time();

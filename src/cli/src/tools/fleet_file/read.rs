@@ -242,7 +242,11 @@ impl FleetParser {
             };
             match value {
                 Some(value) if self.note(source, entry.at, &[part, &[entry.option.as_str()]].concat()) => {
-                    match redis_settings::check(&entry.option, &value) {
+                    let check = match part[0] {
+                        redis_clusters::SECTION => redis_settings::check_for_cluster,
+                        _ => redis_settings::check,
+                    };
+                    match check(&entry.option, &value) {
                         Ok((name, value)) => {
                             if settings.insert(name.to_owned(), value).is_some() {
                                 self.fault(source, entry.at, format!("{name} is there twice, under two names"));

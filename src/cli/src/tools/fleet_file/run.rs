@@ -437,6 +437,7 @@ impl FleetRequests for NodeClient {
                     let joined: Vec<&PendingInstanceChange> = joined.collect();
                     if !joined.is_empty() {
                         since = clock.now();
+                        progress.clear();
                         show_joined(&joined, plan.unfinished.len(), json);
                     }
                     let planned = self.planned().await;

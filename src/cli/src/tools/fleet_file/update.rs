@@ -205,12 +205,7 @@ impl<'a> FleetFileEditor<'a> {
         self.parts(section, |editor, key, cluster| {
             let [file, wanted] = [editor.file, editor.wanted].map(|fleet| fleet.redis_clusters.get(key.trim()));
             let (file, wanted) = file.zip(wanted)?;
-            own(
-                cluster,
-                &file.settings.clone().into(),
-                &wanted.settings.clone().into(),
-                true,
-            );
+            own(cluster, &file.overrides(), &wanted.overrides(), true);
             change(
                 cluster,
                 &redis_cluster_values(file).collect(),

@@ -153,9 +153,12 @@ fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &TomlSe
 }
 
 pub(super) fn redis_cluster_section(name: &RedisClusterName, config: &RedisClusterConfig) -> String {
-    let settings = in_order(&values(&config.settings.clone().into()), &TomlSettings::new());
-    let options = redis_cluster_values(config).chain(settings);
-    section(&["redis-clusters", name.as_str()], options)
+    let settings = in_order(&values(&config.overrides()), &TomlSettings::new());
+    let (path, options) = (
+        ["redis-clusters", name.as_str()],
+        redis_cluster_values(config).chain(settings),
+    );
+    section(&path, options) + &redis_section(&path, &config.overrides())
 }
 
 /// What a Redis Cluster has besides settings of groups, in the order of the file.
@@ -167,6 +170,15 @@ pub(super) fn redis_cluster_values(config: &RedisClusterConfig) -> impl Iterator
         ("replace-after", replace_after.map(|after| after.to_string().into())),
         ("shards", config.shape.shards.map(number)),
         ("replicas", config.shape.replicas.map(number)),
+        (
+            "remove-first",
+            (!config.remove_first.is_empty()).then(|| list(&config.remove_first)),
+        ),
+        (
+            "migration-rate",
+            config.migration.rate.map(|rate| rate.to_string().into()),
+        ),
+        ("migrate-key-by-key", config.migration.key_by_key.then(|| true.into())),
     ];
     values.into_iter().filter_map(|(option, value)| Some((option, value?)))
 }

@@ -166,10 +166,10 @@ fn settings_are_read_by_their_old_and_new_names() {
             replica_no_failover: Some(true),
             ..ClusterSettings::default()
         };
-        assert_eq!(parse_cluster_settings(&reply), expected);
+        assert_eq!(parse_cluster_settings(&[reply]), expected);
     }
     assert_eq!(
-        parse_cluster_settings(&Reply::error("NOPERM")),
+        parse_cluster_settings(&[Reply::error("NOPERM")]),
         ClusterSettings::default()
     );
 }
@@ -186,4 +186,19 @@ fn connections_are_never_taken_for_older_than_they_are() {
     ] {
         assert_eq!(connection_ages(&Reply::bulk(text)), expected, "{text}");
     }
+}
+
+#[test]
+fn an_announced_host_name_is_kept_and_a_missing_address_is_none() {
+    let place =
+        |word| super::read_place(word).map(|(address, name, _)| (address.is_some(), name.map(|name| name.to_string())));
+    assert_eq!(
+        place("redis-1.carts:7001@17001"),
+        Some((false, Some("redis-1.carts:7001".to_owned())))
+    );
+    assert_eq!(place("10.0.0.1:7001@17001,redis-1"), Some((true, None)));
+    assert_eq!(
+        [":0@0", ":7001@17001"].map(place),
+        [Some((false, None)), Some((false, None))]
+    );
 }

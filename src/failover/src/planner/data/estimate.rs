@@ -92,6 +92,12 @@ pub(crate) fn has_lost_keys(
     lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
 }
 
+/// Whether a primary has restarted with clearly fewer keys than it had `before`.
+pub fn restarted_with_less(restarted: &InstanceInfo, before: &InstanceInfo, lately: &[KeyCount]) -> bool {
+    let started_empty = (restarted.loaded_nothing() || may_have_started_empty(restarted)) && before.keys > FEW_KEYS;
+    started_empty || has_lost_keys(restarted, before, lately, false)
+}
+
 /// Whether data loaded without a replication history could be the group's, judging by its recent
 /// key counts.
 pub(crate) fn resembles(info: &InstanceInfo, lately: &[KeyCount]) -> bool {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, KeyCount, Sighting};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, KeyCount, Sighting, StreamHistory};
 
 use crate::planner::data::estimate::{self, SIMULTANEOUS_MS};
 use crate::planner::plan_builder::PlanBuilder;
@@ -44,7 +44,7 @@ impl fmt::Display for MissingKeys {
 impl MissingKeys {
     /// Compares a replica's key count with its primary's at the same or a later offset. Returns
     /// `None` if the difference is tolerable.
-    pub(crate) fn between(has: KeyCount, wanted: KeyCount) -> Option<Self> {
+    pub fn between(has: KeyCount, wanted: KeyCount) -> Option<Self> {
         let written_later = wanted.offset.saturating_sub(has.offset) / KEY_BYTES;
         let may_differ = estimate::tolerated_gap(wanted) + written_later;
         (has.keys.saturating_add(may_differ) < wanted.keys).then_some(Self {
@@ -82,6 +82,16 @@ pub fn missing_keys(
         }
         primarys => compare(own, now, primarys),
     }
+}
+
+/// Checks a replica for dropped keys, given its own observed key counts and its primary's.
+pub fn missing_keys_by_history(
+    info: &InstanceInfo,
+    own: &StreamHistory,
+    primary: &StreamHistory,
+) -> Option<MissingKeys> {
+    let replid = &info.lineage.as_ref()?.replid;
+    compare(own.key_counts(replid), KeyCount::of(info)?, primary.key_counts(replid))
 }
 
 /// Calls [`missing_keys`] with the planner's input.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_failover::detection::with_rename_hint;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, Term};
+use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, InstanceInfo, Term};
 
 use crate::conversations::standing::open_beside;
+use crate::conversations::visits::read_info;
 use crate::conversations::{
     Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, QueryConnection, Request,
 };
@@ -27,9 +28,9 @@ pub(super) enum SlotJobError {
     /// A permanent failure: a node returned an error that a retry would not fix.
     #[error("{0}")]
     Fault(String),
-    /// A node is out of memory.
+    /// The keys cannot go on, for example to a node that is out of memory. Those that have left return at once.
     #[error("{0}")]
-    Full(String),
+    TurnBack(String),
 }
 
 /// Open query and order connections, reused between calls.
@@ -37,6 +38,37 @@ pub(super) enum SlotJobError {
 pub(super) struct SlotConnectionCache {
     questions: Mutex<BTreeMap<Address, Box<dyn QueryConnection>>>,
     orders: Mutex<BTreeMap<(Address, Term), Box<dyn InstanceConnection>>>,
+    /// When the next keys may be sent under a rate limit, in microseconds. It outlives a job, as the connections do.
+    next_keys_us: Mutex<u64>,
+}
+
+impl SlotConnectionCache {
+    pub(super) fn next_keys_us(&self) -> MutexGuard<'_, u64> {
+        locked(&self.next_keys_us)
+    }
+}
+
+/// The number of a database. Only Valkey 9 has others than 0 in a Redis Cluster.
+pub(super) type Database = u32;
+
+/// Wraps requests so that they apply to a database. A connection is in database 0 between calls.
+pub(super) fn in_database(database: Database, requests: Vec<Request>) -> Vec<Request> {
+    let select = |database| command_with_args(&format!("SELECT {database}"), []);
+    match database {
+        0 => requests,
+        _ => [vec![select(database)], requests, vec![select(0)]].concat(),
+    }
+}
+
+/// Removes the replies to the `SELECT`s of [`in_database`], and checks them.
+pub(super) fn of_database(address: Address, database: Database, replies: &[Reply]) -> Result<&[Reply], SlotJobError> {
+    match replies {
+        [first, own @ .., last] if database > 0 => match refusal(first).or(refusal(last)) {
+            Some(why) => Err(refused(address, &format!("SELECT {database}"), why)),
+            None => Ok(own),
+        },
+        _ => Ok(replies),
+    }
 }
 
 /// Sends slot queries and orders to the nodes of one Redis Cluster over cached connections.
@@ -83,7 +115,7 @@ pub(super) fn refused(address: Address, command: &str, why: &str) -> SlotJobErro
         "NOPERM" => {
             SlotJobError::Fault(text + " (the manual on Redis Clusters lists the permissions for moving slots)")
         }
-        "OOM" => SlotJobError::Full(text),
+        "OOM" => SlotJobError::TurnBack(text),
         code if PASSING.contains(&code) => SlotJobError::Later(text),
         _ => SlotJobError::Fault(text),
     }
@@ -118,6 +150,21 @@ impl SlotClient<'_> {
         asked
             .await
             .map_err(|error| SlotJobError::Later(format!("{address} does not answer: {error}")))
+    }
+
+    /// Like [`Self::ask`], in a database.
+    pub(super) async fn ask_in(
+        &self,
+        (address, database): (Address, Database),
+        requests: Vec<Request>,
+    ) -> Result<Vec<Reply>, SlotJobError> {
+        let replies = self.ask(address, &in_database(database, requests)).await?;
+        of_database(address, database, &replies).map(<[Reply]>::to_vec)
+    }
+
+    pub(super) async fn info(&self, address: Address) -> Result<InstanceInfo, SlotJobError> {
+        let replies = self.ask(address, &[command_with_args("INFO", [])]).await?;
+        read_info(replies.first()).map_err(|error| SlotJobError::Later(format!("{address}: {error}")))
     }
 
     /// Sends requests that change a node, through `fence`. The replies may include error replies.

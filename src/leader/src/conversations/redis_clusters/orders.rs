@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use cfgserver_model::resp::request;
+use cfgserver_model::resp::{Reply, info_fields, request};
 use cfgserver_model::{
     Address, DurationMs, GroupConfig, InstanceConnectInfo, InstanceInfo, Instant, PromotionKind, RedisCluster, Term,
 };
@@ -79,11 +79,7 @@ impl StepOrders<'_> {
     async fn give_one(&self, order: &ClusterOrder) -> Result<(), String> {
         let admission = match order.kind {
             OrderKind::Join { primary, .. } => {
-                let joined = JoinTarget {
-                    config: self.config,
-                    primary,
-                    has_replicas: true,
-                };
+                let joined = JoinTarget::shard(self.config, primary);
                 access::admission(self.context, joined, order.address, primary).await?
             }
             _ => AccessSetup::default(),
@@ -104,7 +100,8 @@ impl StepOrders<'_> {
         if matches!(order.kind, OrderKind::Join { .. } | OrderKind::Found) {
             self.empty_files(order).await;
         }
-        match self.send(order, &[of_words(order.kind.args())]).await {
+        let requests = order.kind.preparations().into_iter().chain([order.kind.args()]);
+        match self.send(order, &Vec::from_iter(requests.map(of_words))).await {
             Ok(()) if order.kind == OrderKind::Reset => {
                 self.empty_files(order).await;
                 Ok(())
@@ -146,6 +143,18 @@ impl StepOrders<'_> {
             timeout: Fence::ORDER_TIMEOUT,
         };
         let mut connection = open_beside(context, (self.login(order.address), self.term), QUERY_TIMEOUT).await?;
+        if order.kind.needs_lone_node() {
+            let replies = connection
+                .send(&[request(["CLUSTER", "INFO"])], &|_| true, QUERY_TIMEOUT)
+                .await?;
+            let mut fields = replies
+                .iter()
+                .filter_map(Reply::as_text)
+                .flat_map(|text| info_fields(text.as_bytes()));
+            if !fields.any(|field| field == ("cluster_known_nodes", "1")) {
+                return Err(OrderError::Refused("it knows other nodes by now".to_owned()));
+            }
+        }
         let sent = fence.configure(connection.as_mut(), requests).await;
         let was_held = matches!(sent, Err(OrderError::LeaseLost | OrderError::OtherProcess { .. }));
         self.was_sent.fetch_or(!was_held, Ordering::Relaxed);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::detection::{
-    connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings, parse_migrations,
-    with_rename_hint,
+    CLUSTER_SETTING_PATTERNS, WriteRefusalDetector, connection_ages, keys_per_database, parse_cluster_info,
+    parse_cluster_nodes, parse_cluster_settings, parse_migrations, with_rename_hint,
 };
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{
     Address, AtomicMigrationProtocol, ClusterNodeReport, DurationMs, GroupConfig, HostName, HostPort,
-    InstanceConnectInfo, Instant, RedisCluster, RedisClusterSnapshot,
+    InstanceConnectInfo, Instant, RedisCluster, RedisClusterSnapshot, Role,
 };
 use cfgserver_redis_cluster::{ClusterSightings, NodePollError, build_snapshot};
 
@@ -28,6 +28,8 @@ const ROUNDS_MAX: usize = 3;
 /// How long an idle spare's successful credential check is cached. The check takes four
 /// connections.
 const ADMITTED_MS: DurationMs = 60_000;
+/// How long the address of an announced host name is cached.
+const RESOLVED_MS: DurationMs = 2_000;
 
 /// Connections to the nodes of one Redis Cluster, and their latest replies.
 pub(super) struct ClusterPoller {
@@ -38,7 +40,15 @@ pub(super) struct ClusterPoller {
     seeds: BTreeSet<Address>,
     /// When each spare last passed the credential check.
     admitted: BTreeMap<Address, Instant>,
+    /// Whether the primaries hid their ACL users at the last credential check.
+    has_unread_users: bool,
+    refusals: BTreeMap<Address, WriteRefusalDetector>,
+    /// The last address of each announced host name, and when it was looked up.
+    names: BTreeMap<HostPort, (Option<Address>, Instant)>,
 }
+
+/// A node's parsed replies, and the text of its INFO.
+type NodeReplies = Result<(ClusterNodeReport, String), NodePollError>;
 
 /// A node's address, its connection if still usable, and the result of a query.
 type NodeQueryResult<T> = (Address, Option<Box<dyn QueryConnection>>, T);
@@ -51,6 +61,9 @@ impl ClusterPoller {
             connections: BTreeMap::new(),
             seeds: BTreeSet::new(),
             admitted: BTreeMap::new(),
+            has_unread_users: false,
+            refusals: BTreeMap::new(),
+            names: BTreeMap::new(),
         }
     }
 
@@ -96,8 +109,10 @@ impl ClusterPoller {
         }
         self.sightings.keep_addresses(&asked);
         self.connections.retain(|address, _| asked.contains(address));
+        self.refusals.retain(|address, _| asked.contains(address));
         let mut picture = build_snapshot(cluster, &mut self.sightings, context.now());
         picture.unadmitted = self.unadmitted(context, cluster, &picture).await;
+        picture.has_unread_users = self.has_unread_users;
         // The next look finds nodes that are back at other addresses.
         self.seeds = match picture.nodes.values().any(|node| node.unreachable_ms().is_some()) {
             true => resolve_seeds(context, &cluster.config.seeds)
@@ -127,16 +142,16 @@ impl ClusterPoller {
         let Some((.., primary)) = primaries.min_by_key(|(shard, ..)| is_other(*shard)) else {
             return BTreeMap::new();
         };
-        let joined = JoinTarget {
-            config: &self.config,
-            primary: primary.address,
-            has_replicas: true,
-        };
+        let joined = JoinTarget::shard(&self.config, primary.address);
         let due = picture.outside.iter().filter(|(address, answers)| {
             !self.admitted.contains_key(address) && answers.as_ref().is_ok_and(|answers| answers.view.others.is_empty())
         });
         let asked = due.map(|(address, _)| async move { (*address, access::refusal(context, joined, *address).await) });
         let asked: Vec<(Address, Option<String>)> = all(asked).await;
+        if !asked.is_empty() {
+            let login = InstanceConnectInfo::new(primary.address, &self.config);
+            self.has_unread_users = access::hides_users(context, login).await;
+        }
         let mut unadmitted = BTreeMap::new();
         for (address, refusal) in asked {
             match refusal {
@@ -181,12 +196,54 @@ impl ClusterPoller {
                 last.and_then(|last| last.instance_info.release.atomic_migration_protocol()),
             )
         });
-        let asked: Vec<NodeQueryResult<_>> = all(asked).await;
-        for (address, connection, answers) in asked {
+        let asked: Vec<NodeQueryResult<NodeReplies>> = all(asked).await;
+        let reports = asked.iter().filter_map(|(.., replies)| replies.as_ref().ok());
+        let names = reports.flat_map(|(report, _)| report.view.lines().filter_map(|(_, line)| line.name.clone()));
+        self.resolve_names(context, names.collect()).await;
+        for (address, connection, replies) in asked {
             self.connections
                 .extend(connection.map(|connection| (address, connection)));
+            let answers = replies.map(|(report, info)| self.complete(address, report, &info));
             self.sightings.put(address, answers);
         }
+    }
+
+    /// Looks up announced host names. A name that fails keeps its last address.
+    async fn resolve_names(&mut self, context: &dyn LeaderContext, mut names: BTreeSet<HostPort>) {
+        let now = context.now();
+        self.names
+            .retain(|name, (_, at)| names.contains(name) || now.since(*at) < ADMITTED_MS);
+        names.retain(|name| self.names.get(name).is_none_or(|(_, at)| now.since(*at) >= RESOLVED_MS));
+        let texts = Vec::from_iter(names.iter().map(HostPort::to_string));
+        let mut resolved = resolve_seeds(context, &texts).await;
+        for (name, text) in names.into_iter().zip(texts) {
+            let found = resolved.remove(&text).and_then(Result::ok).unwrap_or_default();
+            let last = self.names.get(&name).and_then(|(address, _)| *address);
+            // Of several addresses, one that has answered is best, and one that has failed is worst.
+            let rank = |address: &Address| {
+                self.sightings
+                    .at(*address)
+                    .map_or(1, |result| 2 * u8::from(result.is_err()))
+            };
+            let address = found
+                .into_iter()
+                .min_by_key(|address| (rank(address), !address.ip.is_ipv4()));
+            self.names.insert(name, (address.or(last), now));
+        }
+    }
+
+    /// Adds to a report what takes more than one reply: the addresses of names, and rejected writes.
+    fn complete(&mut self, address: Address, mut report: ClusterNodeReport, info: &str) -> ClusterNodeReport {
+        for line in report.view.others.values_mut().chain([&mut report.view.own]) {
+            line.address = line.address.or_else(|| self.names.get(line.name.as_ref()?)?.0);
+        }
+        if report.instance_info.role == Role::Primary && !report.view.own.slots.is_empty() {
+            let detector = self.refusals.entry(address).or_default();
+            report.write_refusals = detector.on_info(info.as_bytes(), report.at);
+        } else {
+            self.refusals.remove(&address);
+        }
+        report
     }
 }
 
@@ -195,14 +252,14 @@ async fn ask_node(
     login: InstanceConnectInfo,
     kept: Option<Box<dyn QueryConnection>>,
     mut way: Option<AtomicMigrationProtocol>,
-) -> NodeQueryResult<Result<ClusterNodeReport, NodePollError>> {
-    let usual: Vec<Request> = vec![
+) -> NodeQueryResult<NodeReplies> {
+    let mut usual: Vec<Request> = vec![
         request(["INFO"]),
         request(["CLUSTER", "INFO"]),
         request(["CLUSTER", "NODES"]),
-        request(["CONFIG", "GET", "cluster-*"]),
         request(["CLIENT", "LIST", "TYPE", "slave"]),
     ];
+    usual.extend(CLUSTER_SETTING_PATTERNS.map(|pattern| request(["CONFIG", "GET", pattern])));
     let (address, mut kept) = (login.address, kept);
     loop {
         let was_kept = kept.is_some();
@@ -231,7 +288,7 @@ async fn ask_node(
                 let found = answers
                     .as_ref()
                     .ok()
-                    .and_then(|answers| answers.instance_info.release.atomic_migration_protocol());
+                    .and_then(|(answers, _)| answers.instance_info.release.atomic_migration_protocol());
                 if way.is_none() && found.is_some() {
                     (way, kept) = (found, Some(connection));
                     continue;
@@ -259,7 +316,7 @@ fn no_answer(error: &OrderError) -> NodePollError {
 }
 
 /// Parses the replies to the queries of [`ask_node`].
-fn read(replies: &[Reply], at: Instant) -> Result<ClusterNodeReport, NodePollError> {
+fn read(replies: &[Reply], at: Instant) -> NodeReplies {
     let unreadable = |why: String| NodePollError::Unreadable(why.into());
     let text = |place: usize, command: &str, right: &str| match replies.get(place) {
         Some(Reply::Error(why)) if why.starts_with("NOPERM") => Err(unreadable(format!(
@@ -273,7 +330,7 @@ fn read(replies: &[Reply], at: Instant) -> Result<ClusterNodeReport, NodePollErr
             .and_then(Reply::as_text)
             .ok_or_else(|| unreadable(format!("replies no text to {command}"))),
     };
-    text(0, "INFO", "+info")?;
+    let info_text = text(0, "INFO", "+info")?;
     let facts = read_info(replies.first()).map_err(|error| unreadable(error.to_string()))?;
     if !facts.cluster_enabled {
         return Err(NodePollError::Missing(
@@ -283,17 +340,24 @@ fn read(replies: &[Reply], at: Instant) -> Result<ClusterNodeReport, NodePollErr
     let info = parse_cluster_info(text(1, "CLUSTER INFO", "+cluster")?);
     let info = info.ok_or_else(|| unreadable("its reply to CLUSTER INFO cannot be read".to_owned()))?;
     let view = parse_cluster_nodes(text(2, "CLUSTER NODES", "+cluster")?);
-    let migrations = replies.get(5).map(parse_migrations).unwrap_or_default();
-    Ok(ClusterNodeReport {
+    let (settings, migrations) = (
+        replies.get(4..).unwrap_or_default(),
+        replies.get(4 + CLUSTER_SETTING_PATTERNS.len()),
+    );
+    let migrations = migrations.map(parse_migrations).unwrap_or_default();
+    let report = ClusterNodeReport {
         at,
         instance_info: Arc::new(facts),
         view: view.map_err(|error| unreadable(error.to_string()))?,
-        settings: replies.get(3).map(parse_cluster_settings).unwrap_or_default(),
-        replica_ages: replies.get(4).and_then(connection_ages),
+        settings: parse_cluster_settings(settings),
+        replica_ages: replies.get(3).and_then(connection_ages),
         is_migrating: info.migrations > 0 || migrations.iter().any(|one| one.is_running),
         migrations,
         info,
-    })
+        last_database: keys_per_database(info_text).into_keys().max(),
+        write_refusals: Vec::new(),
+    };
+    Ok((report, info_text.to_owned()))
 }
 
 /// Resolves each seed to its addresses, or to an error message.

@@ -39,9 +39,9 @@ pub(crate) async fn request(
         // The addresses that the request names are asked like spares.
         let mut wider = RedisCluster::clone(cluster);
         match &request.action {
-            ClusterAction::Promote(_) | ClusterAction::Close { .. } | ClusterAction::Reshard(_) => {}
             ClusterAction::Replace { by, .. } => wider.work.freed.extend(by),
             ClusterAction::Takeover { at } => wider.work.freed.extend(at),
+            _ => {}
         }
         let picture = fresh_picture(context, &state, &wider).await;
         let found = ask_about_slots(context, &state, cluster, &picture, &request.action).await;
@@ -80,10 +80,12 @@ async fn ask_about_slots(
     let calls = SlotClient { context, config, kept };
     let found = match action {
         ClusterAction::Close { .. } => describe_open(calls, picture).await,
-        ClusterAction::Reshard(by) => measure(calls, picture, *by).await.map(|sizes| SlotFindings {
-            sizes,
-            ..SlotFindings::default()
-        }),
+        ClusterAction::Reshard(by) | ClusterAction::ReshardWith(by, _) => {
+            measure(calls, picture, *by).await.map(|sizes| SlotFindings {
+                sizes,
+                ..SlotFindings::default()
+            })
+        }
         _ => Ok(SlotFindings::default()),
     };
     found.unwrap_or_else(|stop| SlotFindings {

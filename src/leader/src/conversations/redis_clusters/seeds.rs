@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cfgserver_model::{
     Address, BalanceMetric, ClusterNodeReport, ClusterShape, ClusterWork, GroupConfig, KnownNode, RedisCluster,
-    RedisClusterConfig, RedisClusterName, SlotGoal, SlotSizes,
+    RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, Revision, SlotGoal, SlotOptions, SlotSizes, SlotWork,
 };
 use cfgserver_redis_cluster::{ClusterSightings, PlannedSlots, known_nodes, needs_sizes, plan_bootstrap, plan_slots};
 use cfgserver_state::State;
@@ -81,7 +81,8 @@ async fn ask_seeds_of(
     let mut cluster = RedisCluster {
         name: name.clone(),
         version: 0,
-        changed: 0,
+        // Its claims to spares are the latest.
+        changed: Revision::MAX,
         nodes: BTreeMap::new(),
         config: wanted,
         work: ClusterWork::default(),
@@ -90,6 +91,7 @@ async fn ask_seeds_of(
     if founds {
         cluster.work.freed = seeds.values().flatten().map(|(address, _)| *address).collect();
     }
+    let view = first.as_ref().map(|(_, answers)| answers.clone());
     if let Some((address, answers)) = first.or(founder) {
         let node = KnownNode {
             address,
@@ -99,7 +101,13 @@ async fn ask_seeds_of(
         };
         cluster.nodes.insert(answers.view.id.clone(), node);
     }
-    let is_same = |known: &&Arc<RedisCluster>| cluster.nodes.keys().all(|id| known.nodes.contains_key(id));
+    let is_same = |known: &&Arc<RedisCluster>| {
+        let is_outdated = (request.overwrite || known.is_unconfirmed())
+            && view
+                .as_ref()
+                .is_some_and(|its| !known.is_known_by(|id| its.view.line(id).is_some()));
+        !is_outdated && cluster.nodes.keys().all(|id| known.nodes.contains_key(id))
+    };
     let recorded = recorded.filter(is_same);
     if let Some(known) = recorded {
         (cluster.nodes, cluster.work) = (known.nodes.clone(), known.work.clone());
@@ -108,6 +116,11 @@ async fn ask_seeds_of(
     cluster.nodes = known_nodes(&cluster, &picture);
     let (input, shape) = (step_input(context, state, &cluster, &picture), cluster.config.shape);
     let is_wanted = recorded.is_none_or(|known| known.config.shape != shape || request.overwrite);
+    let options = match recorded.filter(|_| !request.overwrite) {
+        Some(known) => kept_drift(known.config.shape, shape, &picture),
+        None => SlotOptions::default(),
+    };
+    let work = SlotWork::new(SlotGoal::Shape, input.times.log).with_options(options);
     let reshaping = if founds {
         Some((SlotGoal::Found, plan_bootstrap(&input)))
     } else if is_wanted
@@ -116,11 +129,11 @@ async fn ask_seeds_of(
         && cluster.work.slots.is_none()
     {
         let (config, kept) = (&questions.config, &SlotConnectionCache::default());
-        let sizes = match needs_sizes(&input, SlotGoal::Shape) {
+        let sizes = match needs_sizes(&input, &work) {
             true => measure(SlotClient { context, config, kept }, &picture, BalanceMetric::Memory).await,
             false => Ok(SlotSizes::new()),
         };
-        let planned = sizes.map(|sizes| plan_slots(&input, SlotGoal::Shape, &sizes));
+        let planned = sizes.map(|sizes| plan_slots(&input, &work, &sizes));
         let planned = planned.unwrap_or_else(|stop| PlannedSlots {
             refused: vec![stop.to_string()],
             ..PlannedSlots::default()
@@ -134,6 +147,18 @@ async fn ask_seeds_of(
         cluster,
         picture,
         reshaping,
+        options,
+    }
+}
+
+/// Returns which of the two numbers stay as they are: those that the file has not changed, and that differ in the Redis Cluster.
+fn kept_drift(before: ClusterShape, wanted: ClusterShape, picture: &RedisClusterSnapshot) -> SlotOptions {
+    let differs = |wanted: Option<u16>, present: usize| wanted.is_some_and(|wanted| usize::from(wanted) != present);
+    let mut replicas = picture.shards.values().map(|shard| shard.replicas.len());
+    SlotOptions {
+        keeps_shards: before.shards == wanted.shards && differs(wanted.shards, picture.shards.len()),
+        keeps_replicas: before.replicas == wanted.replicas && replicas.any(|present| differs(wanted.replicas, present)),
+        ..SlotOptions::default()
     }
 }
 

@@ -1,15 +1,17 @@
 //! Measures slots: all of them for a plan, the keys of some before they move, and the largest and hottest for the status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{parse_keys, parse_slot_stats, reply_as_u64};
+use cfgserver_failover::detection::{parse_slot_stats, reply_as_u64};
+use cfgserver_model::resp::{Reply, info_fields};
 use cfgserver_model::{
     Address, BalanceMetric, DurationMs, NotableSlots, RedisClusterSnapshot, SlotSize, SlotSizes, Slots,
 };
 
 use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused};
-use crate::conversations::{Request, all};
+use super::key_counts::{SlotPart, count_keys, key_names};
+use crate::conversations::all;
 
 /// Maximum number of keys that a plan samples per shard; the next two constants are the limits per
 /// Redis Cluster and per slot. Unsampled keys count as the mean of their slot.
@@ -24,8 +26,16 @@ const LOAD_MS: DurationMs = 2_000;
 /// reset are used.
 const LOAD_US_MIN: u64 = 20_000;
 
-/// The keys of each slot, with their sizes in bytes.
-pub(super) type SizedKeys = BTreeMap<u16, Vec<(Bytes, u64)>>;
+/// Number of elements by which a collection is measured. With Redis's default of five, all hashes
+/// with the same fields have the same error in one process, and another one in the next.
+const SAMPLES: &str = "SAMPLES 1024";
+/// Memory that `used_memory_dataset` includes beside keys, such as statistics.
+const DATASET_NOISE_BYTES: u64 = 4 << 20;
+/// Memory of a key that `MEMORY USAGE` includes, and `used_memory_dataset` does not.
+const KEY_OVERHEAD_BYTES: u64 = 96;
+
+/// The keys of each slot and database, with their sizes in bytes.
+pub(super) type SizedKeys = BTreeMap<SlotPart, Vec<(Bytes, u64)>>;
 
 /// Measures the size of every slot, and its CPU load if `by` asks for that.
 pub(super) async fn measure(
@@ -52,6 +62,8 @@ pub(super) async fn measure(
             recent = stats(calls, address, slots).await?;
         }
         add_samples(calls, address, slots, budget, &mut sizes).await?;
+        let memory = calls.ask(address, &[command_with_args("INFO memory", [])]).await?;
+        scale(&mut sizes, memory.first().and_then(Reply::as_text).unwrap_or_default());
         Ok((sizes, recent))
     });
     let asked: Vec<Result<(SlotSizes, SlotSizes), SlotJobError>> = all(asked).await;
@@ -80,27 +92,31 @@ async fn stats(calls: SlotClient<'_>, address: Address, slots: &Slots) -> Result
     Ok(sizes)
 }
 
-pub(super) fn count_requests(slots: &Slots) -> Vec<Request> {
-    let request = |slot| command_with_args(&format!("CLUSTER COUNTKEYSINSLOT {slot}"), []);
-    slots.iter().map(request).collect()
-}
-
-/// Returns how many keys a node holds in each of these slots, whether or not it owns them.
-pub(super) async fn count_keys(
-    calls: SlotClient<'_>,
-    address: Address,
-    slots: &Slots,
-) -> Result<Vec<(u16, u64)>, SlotJobError> {
-    let replies = calls.ask(address, &count_requests(slots)).await?;
-    let read = |(slot, reply)| match reply_as_u64(reply) {
-        Some(keys) => Ok((slot, keys)),
-        None => Err(refused(
-            address,
-            "CLUSTER COUNTKEYSINSLOT",
-            refusal(reply).unwrap_or_default(),
-        )),
+/// Scales the estimates of a node's slots as far as is needed to agree with its `INFO memory`.
+fn scale(sizes: &mut SlotSizes, memory: &str) {
+    let field = |wanted: &str| {
+        let found = info_fields(memory.as_bytes()).find(|(name, _)| *name == wanted);
+        found.and_then(|(_, value)| value.parse::<u64>().ok())
     };
-    slots.iter().zip(&replies).map(read).collect()
+    let Some(dataset) = field("used_memory_dataset") else {
+        return;
+    };
+    let (estimate, keys) = sizes
+        .values()
+        .fold((0, 0), |(bytes, keys), size| (bytes + size.bytes, keys + size.keys));
+    // Keys that have just left still count while they are freed in the background.
+    let is_freeing = field("lazyfree_pending_objects").is_some_and(|objects| objects > 0);
+    let least = if is_freeing {
+        0
+    } else {
+        dataset.saturating_sub(DATASET_NOISE_BYTES)
+    };
+    let most = dataset + keys * KEY_OVERHEAD_BYTES + DATASET_NOISE_BYTES;
+    let total = u128::from(estimate.clamp(least, most));
+    for size in sizes.values_mut() {
+        let bytes = u128::from(size.bytes) * total / u128::from(estimate.max(1));
+        size.bytes = u64::try_from(bytes).unwrap_or(size.bytes);
+    }
 }
 
 async fn add_samples(
@@ -110,70 +126,55 @@ async fn add_samples(
     budget: u64,
     sizes: &mut SlotSizes,
 ) -> Result<(), SlotJobError> {
-    let mut counts = count_keys(calls, address, slots).await?;
-    counts.retain(|(_, keys)| *keys > 0);
+    let counts = count_keys(calls, address, slots).await?.0;
     // Small slots leave their share to the large ones.
-    counts.sort_by_key(|(_, keys)| *keys);
-    let (mut left, mut wanted) = (budget, Vec::new());
-    for (place, (slot, keys)) in counts.iter().enumerate() {
-        let share = (left / (counts.len() - place) as u64).clamp(1, KEYS_OF_SLOT).min(*keys);
-        sizes.entry(*slot).or_default().keys = *keys;
+    let mut parts = Vec::from_iter(&counts);
+    parts.sort_by_key(|(_, keys)| **keys);
+    let (mut left, mut wanted, mut sampled) = (budget, Vec::new(), SlotSizes::new());
+    for (place, (part, keys)) in parts.iter().enumerate() {
+        let share = (left / (parts.len() - place) as u64).clamp(1, KEYS_OF_SLOT).min(**keys);
         left = left.saturating_sub(share);
-        wanted.push((*slot, share));
+        wanted.push((**part, share));
         let is_full =
             wanted.iter().map(|(_, share)| share).sum::<u64>() >= KEYS_OF_SLOT || wanted.len() >= STATS_AT_ONCE;
-        if is_full || place + 1 == counts.len() {
-            for (slot, keys) in sized_keys(calls, address, &std::mem::take(&mut wanted)).await? {
-                let (size, bytes) = (sizes.entry(slot).or_default(), keys.iter().map(|(_, bytes)| *bytes));
-                size.largest_key = bytes.clone().max().unwrap_or(0);
-                // What the server has counted is better than a part, and worse than the whole: it leaves out the names of keys.
-                let estimate = bytes.sum::<u64>().saturating_mul(size.keys) / keys.len().max(1) as u64;
-                size.bytes = size.bytes.max(estimate);
+        if is_full || place + 1 == parts.len() {
+            for (part, keys) in sized_keys(calls, address, &std::mem::take(&mut wanted)).await? {
+                let (size, bytes) = (sampled.entry(part.0).or_default(), keys.iter().map(|(_, bytes)| *bytes));
+                size.keys += counts[&part];
+                size.largest_key = bytes.clone().fold(size.largest_key, u64::max);
+                size.bytes += bytes.sum::<u64>().saturating_mul(counts[&part]) / keys.len().max(1) as u64;
             }
         }
+    }
+    for (slot, sample) in sampled {
+        let size = sizes.entry(slot).or_default();
+        // What the server has counted is better than a part, and worse than the whole: it leaves out the names of keys.
+        (size.keys, size.largest_key, size.bytes) = (sample.keys, sample.largest_key, size.bytes.max(sample.bytes));
     }
     Ok(())
 }
 
-/// Lists up to the given number of keys per slot, with their sizes. A key that the node does not
+/// Lists up to the given number of keys per part, with their sizes. A key that the node does not
 /// serve has size 0.
 pub(super) async fn sized_keys(
     calls: SlotClient<'_>,
     address: Address,
-    wanted: &[(u16, u64)],
+    wanted: &[(SlotPart, u64)],
 ) -> Result<SizedKeys, SlotJobError> {
-    let names = key_names(calls, address, wanted).await?;
-    let requests = Vec::from_iter(
-        names
-            .values()
-            .flatten()
-            .map(|key| command_with_args("MEMORY USAGE", [key])),
-    );
-    let replies = calls.ask(address, &requests).await?;
-    let is_denied = |why: &&str| why.starts_with("NOPERM") || why.starts_with("ERR");
-    if let Some(why) = replies.iter().filter_map(refusal).find(is_denied) {
-        return Err(refused(address, "MEMORY USAGE", why));
+    let (names, mut sized) = (key_names(calls, address, wanted).await?, SizedKeys::new());
+    let request = |key| [command_with_args("MEMORY USAGE", [key]), command_with_args(SAMPLES, [])].concat();
+    for database in BTreeSet::from_iter(names.keys().map(|(_, database)| *database)) {
+        let own = || names.iter().filter(move |((_, other), _)| *other == database);
+        let requests = own().flat_map(|(_, keys)| keys).map(request).collect();
+        let replies = calls.ask_in((address, database), requests).await?;
+        let is_denied = |why: &&str| why.starts_with("NOPERM") || why.starts_with("ERR");
+        if let Some(why) = replies.iter().filter_map(refusal).find(is_denied) {
+            return Err(refused(address, "MEMORY USAGE", why));
+        }
+        let mut sizes = replies.iter().map(|reply| reply_as_u64(reply).unwrap_or(0));
+        sized.extend(own().map(|(part, keys)| (*part, keys.iter().cloned().zip(&mut sizes).collect())));
     }
-    let mut sizes = replies.iter().map(|reply| reply_as_u64(reply).unwrap_or(0));
-    let sized = |(slot, keys): (u16, Vec<Bytes>)| (slot, keys.into_iter().zip(&mut sizes).collect());
-    Ok(names.into_iter().map(sized).collect())
-}
-
-pub(super) async fn key_names(
-    calls: SlotClient<'_>,
-    address: Address,
-    wanted: &[(u16, u64)],
-) -> Result<BTreeMap<u16, Vec<Bytes>>, SlotJobError> {
-    let request = |(slot, keys): &(u16, u64)| command_with_args(&format!("CLUSTER GETKEYSINSLOT {slot} {keys}"), []);
-    let replies = calls.ask(address, &Vec::from_iter(wanted.iter().map(request))).await?;
-    match replies.iter().find_map(refusal) {
-        Some(why) => Err(refused(address, "CLUSTER GETKEYSINSLOT", why)),
-        None => Ok(wanted
-            .iter()
-            .map(|(slot, _)| *slot)
-            .zip(replies.iter().map(parse_keys))
-            .collect()),
-    }
+    Ok(sized)
 }
 
 /// Returns a primary's largest and hottest slot, or `None` if the query fails.
@@ -198,7 +199,10 @@ pub(super) async fn notable(
             keys,
             ..SlotSize::default()
         };
-        let largest = counts.into_iter().max_by_key(|(_, keys)| *keys);
+        let largest = slots
+            .iter()
+            .map(|slot| (slot, counts.of_slot(slot)))
+            .max_by_key(|(_, keys)| *keys);
         (largest.map(|(slot, keys)| (slot, size(keys))), None)
     };
     let largest = largest.filter(|(_, size)| size.keys > 0);
@@ -210,4 +214,32 @@ pub(super) async fn notable(
         hottest_slot: hottest.map(|(slot, _)| slot),
         hottest_slot_cpu_ms: hottest.map_or(0, |(_, us)| us / 1_000),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn estimates_are_scaled_only_where_the_server_contradicts_them() {
+        let scaled = |mib: [u64; 2], memory: &str| {
+            let size = |mib: u64| SlotSize {
+                keys: 1,
+                bytes: mib << 20,
+                ..SlotSize::default()
+            };
+            let mut sizes = SlotSizes::from_iter((0..).zip(mib.map(size)));
+            scale(&mut sizes, memory);
+            Vec::from_iter(sizes.values().map(|size| size.bytes >> 20))
+        };
+        let memory = format!("used_memory_dataset:{}\r\n", 404 << 20);
+        assert_eq!(scaled([1, 3], &memory), [100, 300]);
+        assert_eq!(scaled([1_000, 3_000], &memory), [102, 306]);
+        assert_eq!(scaled([101, 302], &memory), [101, 302]);
+        assert_eq!(
+            scaled([1, 3], &format!("{memory}lazyfree_pending_objects:7\r\n")),
+            [1, 3]
+        );
+        assert_eq!(scaled([1, 3], ""), [1, 3]);
+    }
 }

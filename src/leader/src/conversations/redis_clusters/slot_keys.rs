@@ -7,13 +7,14 @@ use bytes::Bytes;
 use cfgserver_failover::detection::parse_libraries;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{SlotBatch, Slots};
-use cfgserver_redis_cluster::big_key_bytes;
+use cfgserver_model::{MigrationRate, SlotBatch, Slots};
+use cfgserver_redis_cluster::{big_key_bytes, eviction_blocker, format_blocker, free_memory, memory_blocker};
 
-use super::calls::{SlotJobError, command_with_args, refusal, refused};
-use super::sizes::{KEYS_OF_SLOT, count_keys, sized_keys};
+use super::calls::{Database, SlotJobError, command_with_args, in_database, of_database, refusal, refused};
+use super::key_counts::{SlotPart, count_keys};
+use super::sizes::{KEYS_OF_SLOT, sized_keys};
 use super::slot_run::{JOB_MS, SlotRun};
-use super::slot_views::{KeyCopy, SLOTS_AT_ONCE, SlotViews, shown};
+use super::slot_views::{KeyCopy, SLOTS_AT_ONCE, SlotViews, named_key};
 use crate::conversations::{Fence, Request};
 
 /// Maximum number of keys per `MIGRATE`; the next constant limits its bytes. Both nodes block their
@@ -23,6 +24,18 @@ const BYTES_AT_ONCE: u64 = 1 << 20;
 /// Once this many keys of a slot conflict on both nodes, the slot is left to an operator without
 /// checking the rest.
 const DOUBLES_MAX: usize = 100;
+
+/// Under a rate limit, one `MIGRATE` has the keys of so long, and one batch those of `BATCH_MS`.
+const PORTION_MS: u64 = 100;
+const BATCH_MS: u64 = 2_000;
+
+/// The source and target of keys, as indexes of primaries, and their database.
+#[derive(Clone, Copy)]
+struct KeyRoute {
+    from: usize,
+    to: usize,
+    database: Database,
+}
 
 /// The slots of a batch that cannot move, and the reason.
 type PinnedSlots = Option<(Slots, String)>;
@@ -46,6 +59,9 @@ impl SlotRun<'_> {
         if batch.is_atomic {
             return self.commit(|work| work.batch = Some(batch)).await;
         }
+        let bytes = self.listed.values().flatten().map(|(_, bytes)| bytes).sum();
+        self.reserve(to, bytes).await?;
+        self.room.clear();
         self.try_out(from, to).await?;
         self.commit(|work| work.batch = Some(batch)).await?;
         self.continue_batch().await
@@ -90,41 +106,95 @@ impl SlotRun<'_> {
         Ok(())
     }
 
-    /// Lists and measures the keys of the first slots, and returns those slots.
-    async fn list(&mut self, from: usize, slots: &Slots) -> Result<Slots, SlotJobError> {
-        let address = self.primaries.nodes[from].0;
-        let counts = count_keys(self.calls, address, &slots.lowest(SLOTS_AT_ONCE)).await;
-        let counts = first_keys(counts?);
-        let wanted = Vec::from_iter(counts.iter().copied().filter(|(_, keys)| *keys > 0));
-        self.listed = sized_keys(self.calls, address, &wanted).await?;
-        Ok(Slots::of(counts.into_iter().map(|(slot, _)| slot)))
+    fn rate(&self) -> Option<MigrationRate> {
+        let work = self.cluster.work.slots.as_ref()?;
+        // Clients miss keys while they return, and wait for a cancellation to end.
+        work.migration(self.cluster.config.migration)
+            .rate
+            .filter(|_| work.ends.is_none())
     }
 
-    fn big_key(&self, slot: u16, keys: &[(Bytes, u64)]) -> Option<String> {
-        let (key, bytes) = keys.iter().find(|(_, bytes)| *bytes > big_key_bytes(self.picture))?;
-        let (key, size) = (shown(key), data_size(*bytes));
-        Some(format!(
-            "key {key} of slot {slot} has {size}, and would block both nodes"
+    /// Returns how many bytes the rate limit allows in this time.
+    fn bytes_in(&self, ms: u64) -> u64 {
+        self.rate()
+            .map_or(u64::MAX, |rate| rate.bytes_per_second().saturating_mul(ms) / 1_000)
+    }
+
+    /// Lists and measures the keys of the first slots, and returns those slots.
+    async fn list(&mut self, from: usize, slots: &Slots) -> Result<Slots, SlotJobError> {
+        let (address, slots) = (self.primaries.nodes[from].0, slots.lowest(SLOTS_AT_ONCE));
+        let counts = count_keys(self.calls, address, &slots).await?.0;
+        self.listed = sized_keys(self.calls, address, &first_keys(counts.clone())).await?;
+        let (bytes_max, mut bytes) = (self.bytes_in(BATCH_MS), 0);
+        self.listed.retain(|_, keys| {
+            let is_first = bytes == 0;
+            bytes += keys.iter().map(|(_, bytes)| bytes).sum::<u64>();
+            is_first || bytes <= bytes_max
+        });
+        let last = self.listed.keys().next_back().map(|(slot, _)| *slot);
+        let end = counts.keys().map(|(slot, _)| *slot).find(|slot| Some(*slot) > last);
+        Ok(Slots::of(
+            slots.iter().take_while(|slot| end.is_none_or(|end| *slot < end)),
         ))
+    }
+
+    fn big_key(&self, part: SlotPart, keys: &[(Bytes, u64)]) -> Option<String> {
+        let (key, bytes) = keys.iter().find(|(_, bytes)| *bytes > big_key_bytes(self.picture))?;
+        let (key, size) = (named_key(key, part), data_size(*bytes));
+        Some(format!("{key} has {size}, and would block both nodes"))
     }
 
     fn with_big_keys(&self) -> PinnedSlots {
         let mut listed = self.listed.iter();
-        listed.find_map(|(slot, keys)| Some((Slots::of([*slot]), self.big_key(*slot, keys)?)))
+        listed.find_map(|(part, keys)| Some((Slots::of([part.0]), self.big_key(*part, keys)?)))
+    }
+
+    /// Checks that a target can take so many more bytes without evicting keys. Its memory is read
+    /// again before half of what was free is used.
+    async fn reserve(&mut self, to: usize, bytes: u64) -> Result<(), SlotJobError> {
+        let (address, known) = self.primaries.nodes[to];
+        if known.instance_info.memory.limit == 0 || self.batch().turns_back {
+            return Ok(());
+        }
+        if let Some(left) = self.room.get(&to).and_then(|room| room.checked_sub(bytes)) {
+            self.room.insert(to, left);
+            return Ok(());
+        }
+        let info = self.calls.info(address).await?;
+        let evicts = eviction_blocker(address, known.instance_info.evicted_keys, &info);
+        if let Some(why) = evicts.or_else(|| memory_blocker(address, &info, bytes.max(BYTES_AT_ONCE / 4))) {
+            return Err(SlotJobError::TurnBack(why));
+        }
+        let half = free_memory(&info).map_or(u64::MAX, |free| free / 2);
+        self.room.insert(to, half.saturating_sub(bytes));
+        Ok(())
+    }
+
+    /// Waits until the rate limit allows so many bytes. Returns `false` if that takes longer than a job may.
+    async fn pace(&self, bytes: u64) -> bool {
+        let Some(rate) = self.rate() else { return true };
+        let now_us = self.calls.context.now().0.saturating_mul(1_000);
+        // Time spent on other steps is made up for, but no more than one portion's worth.
+        let due_us = (*self.calls.kept.next_keys_us()).max(now_us.saturating_sub(PORTION_MS * 1_000));
+        let wait_ms = due_us.saturating_sub(now_us) / 1_000;
+        if wait_ms > 0 {
+            self.calls.sleep(wait_ms.min(JOB_MS)).await;
+        }
+        if wait_ms <= JOB_MS {
+            *self.calls.kept.next_keys_us() = due_us + rate.ms_for(bytes.saturating_mul(1_000));
+        }
+        wait_ms <= JOB_MS
     }
 
     /// Finds slots with stray keys on a node other than the owner. A move would expose or delete
     /// those keys.
     async fn with_strays(&self, owner: usize, slots: &Slots) -> Result<PinnedSlots, SlotJobError> {
         for (_, (address, _)) in self.primaries.nodes.iter().enumerate().filter(|(at, _)| *at != owner) {
-            let mut counts = count_keys(self.calls, *address, slots).await?;
-            counts.retain(|(_, keys)| *keys > 0);
-            if let Some((slot, keys)) = counts.first() {
-                let why = format!(
-                    "{address} has {} of slot {slot}, which it does not own",
-                    count(*keys, "key")
-                );
-                return Ok(Some((Slots::of(counts.iter().map(|(slot, _)| *slot)), why)));
+            let counts = count_keys(self.calls, *address, slots).await?;
+            if let Some(slot) = counts.slots().first() {
+                let keys = count(counts.of_slot(slot), "key");
+                let why = format!("{address} has {keys} of slot {slot}, which it does not own");
+                return Ok(Some((counts.slots(), why)));
             }
         }
         Ok(None)
@@ -133,10 +203,15 @@ impl SlotRun<'_> {
     /// Dry run: migrates a copy of one key before the target imports the slot. The reply is a
     /// redirection only if connectivity, credentials and all permissions are correct.
     async fn try_out(&mut self, from: usize, to: usize) -> Result<(), SlotJobError> {
-        let smallest = self.listed.values().flatten().min_by_key(|(_, bytes)| *bytes);
-        let key = smallest.map_or(Bytes::from_static(b"cfgserver:no-such-key"), |(key, _)| key.clone());
+        let keys = self
+            .listed
+            .iter()
+            .flat_map(|((_, database), keys)| keys.iter().map(move |key| (*database, key)));
+        let smallest = keys.min_by_key(|(_, (_, bytes))| *bytes);
+        let none = (0, Bytes::from_static(b"cfgserver:no-such-key"));
+        let (database, key) = smallest.map_or(none, |(database, (key, _))| (database, key.clone()));
         self.asked_at = self.calls.context.now();
-        let reply = self.migrate(from, to, "COPY", &[key]).await?;
+        let reply = self.migrate(KeyRoute { from, to, database }, "COPY", &[key]).await?;
         let is_fault = |why: &String| !why.contains("MOVED ") && !why.starts_with("ASK ");
         reply
             .filter(is_fault)
@@ -147,17 +222,18 @@ impl SlotRun<'_> {
     /// an unreachable target, and the source must not be marked as failed.
     async fn migrate(
         &self,
-        from: usize,
-        to: usize,
+        KeyRoute { from, to, database }: KeyRoute,
         option: &str,
         keys: &[Bytes],
     ) -> Result<Option<String>, SlotJobError> {
         let timeout_ms = (self.picture.node_timeout_ms / 2).clamp(500, 10_000);
-        let login = self.calls.login(self.primaries.nodes[to].0);
-        let mut request: Request = command_with_args(
-            &format!("MIGRATE {} {}  0 {timeout_ms}", login.address.ip, login.address.port),
-            [],
-        );
+        let [(_, source), (address, target)] = [from, to].map(|place| self.primaries.nodes[place]);
+        let login = self.calls.login(address);
+        let port = source
+            .migration_port(target, self.calls.config.tls)
+            .unwrap_or(address.port);
+        let mut request: Request =
+            command_with_args(&format!("MIGRATE {} {port}  {database} {timeout_ms}", address.ip), []);
         let secrets = match (login.user.as_str(), login.password.as_str()) {
             ("", "") => vec![],
             ("", password) => vec!["AUTH", password],
@@ -169,10 +245,20 @@ impl SlotRun<'_> {
             .chain(secrets);
         request.extend(rest.map(|word| Bytes::copy_from_slice(word.as_bytes())));
         request.extend(command_with_args("KEYS", keys));
-        let replies = self
-            .order(from, &[request], Duration::from_millis(4 * timeout_ms))
-            .await?;
-        Ok(replies.iter().find_map(refusal).map(str::to_owned))
+        let limit = Duration::from_millis(4 * timeout_ms);
+        self.order_in((from, database), vec![request], limit).await
+    }
+
+    /// Sends orders about keys of a database. Returns the first error reply, if any.
+    async fn order_in(
+        &self,
+        (place, database): (usize, Database),
+        requests: Vec<Request>,
+        limit: Duration,
+    ) -> Result<Option<String>, SlotJobError> {
+        let replies = self.order(place, &in_database(database, requests), limit).await?;
+        let own = of_database(self.primaries.nodes[place].0, database, &replies)?;
+        Ok(own.iter().find_map(refusal).map(str::to_owned))
     }
 
     fn fault(&self, from: usize, to: usize, why: &str) -> SlotJobError {
@@ -198,67 +284,76 @@ impl SlotRun<'_> {
         let ways = carries.iter().filter(|(_, other, _)| *other == from);
         let ways = BTreeMap::from_iter(ways.map(|(slot, _, to)| (*slot, *to)));
         let mut listed = std::mem::take(&mut self.listed);
-        listed.retain(|slot, _| ways.contains_key(slot));
+        listed.retain(|(slot, _), _| ways.contains_key(slot));
         if listed.is_empty() {
-            let counts = views.slots.iter().filter(|(slot, _)| ways.contains_key(slot));
-            let wanted = first_keys(counts.map(|(slot, nodes)| (*slot, nodes[from].keys)).collect());
-            listed = sized_keys(self.calls, self.primaries.nodes[from].0, &wanted).await?;
+            let mut counts = views.counts[from].0.clone();
+            counts.retain(|(slot, _), _| ways.contains_key(slot));
+            listed = sized_keys(self.calls, self.primaries.nodes[from].0, &first_keys(counts)).await?;
         }
         let began = self.calls.context.now();
-        for (slot, keys) in listed {
+        for (part, keys) in listed {
+            let (to, database) = (ways[&part.0], part.1);
+            let (route, nodes) = (KeyRoute { from, to, database }, &self.primaries.nodes);
             self.doubles.clear();
-            if let Some(why) = self.big_key(slot, &keys) {
-                return Err(SlotJobError::Fault(why));
+            let unfit =
+                || format_blocker(self.picture, nodes[from], nodes[to], []).filter(|_| !self.batch().turns_back);
+            if let Some(why) = self.big_key(part, &keys).or_else(unfit) {
+                return Err(SlotJobError::TurnBack(why));
             }
-            for some in portions(&keys) {
+            for (some, bytes) in portions(&keys, BYTES_AT_ONCE.min(self.bytes_in(PORTION_MS))) {
+                if !self.pace(bytes).await {
+                    return Ok(());
+                }
+                self.reserve(to, bytes).await?;
                 // The marks on both nodes guard a key, not the age of the answers.
                 self.asked_at = self.calls.context.now();
-                match self.migrate(from, ways[&slot], "", &some).await? {
-                    Some(why) if why.contains("BUSYKEY") => self.settle_doubles(from, ways[&slot], &some).await?,
-                    Some(why) => return Err(self.fault(from, ways[&slot], &why)),
+                match self.migrate(route, "", &some).await? {
+                    Some(why) if why.contains("BUSYKEY") => self.settle_doubles(route, &some).await?,
+                    Some(why) => return Err(self.fault(from, to, &why)),
                     None => {}
                 }
                 if self.calls.context.now().since(began) >= JOB_MS {
                     return Ok(());
                 }
             }
-            self.note_doubles(slot, keys.len());
+            self.note_doubles(part, keys.len());
         }
         Ok(())
     }
 
     /// Marks a slot as stuck open once only conflicting keys remain in it, or too many conflict.
-    fn note_doubles(&mut self, slot: u16, listed: usize) {
+    fn note_doubles(&mut self, part: SlotPart, listed: usize) {
         let doubles = std::mem::take(&mut self.doubles);
         if doubles.len() >= listed.clamp(1, DOUBLES_MAX) {
             let why = format!(
-                "key {} of slot {slot} is on two nodes, with different values",
-                shown(&doubles[0])
+                "{} is on two nodes, with different values",
+                named_key(&doubles[0], part)
             );
-            self.stuck.insert(slot, why);
+            self.stuck.insert(part.0, why);
         }
     }
 
     /// Handles a `BUSYKEY` reply: some of these keys exist on both nodes, and the others have
     /// moved. A copy is overwritten only if it is identical or known to be the wrong one.
-    async fn settle_doubles(&mut self, from: usize, to: usize, keys: &[Bytes]) -> Result<(), SlotJobError> {
+    async fn settle_doubles(&mut self, route: KeyRoute, keys: &[Bytes]) -> Result<(), SlotJobError> {
+        let KeyRoute { from, to, database } = route;
         let (batch, [(giver, of_giver), (taker, _)]) =
             (self.batch(), [from, to].map(|place| self.primaries.nodes[place]));
         let is_right = batch.source.as_ref() == Some(&of_giver.instance_info.run_id) || batch.keep == Some(giver);
         for key in keys {
-            let Some(own) = KeyCopy::read(self.calls, giver, key).await? else {
+            let Some(own) = KeyCopy::read(self.calls, (giver, database), key).await? else {
                 continue;
             };
-            let Some(other) = KeyCopy::read(self.calls, taker, key).await? else {
+            let Some(other) = KeyCopy::read(self.calls, (taker, database), key).await? else {
                 continue;
             };
             self.asked_at = self.calls.context.now();
             let fault = if is_right || own.is_same(&other) || defects::is_on(Mutation::DoubleKeyReplaced) {
-                self.migrate(from, to, "REPLACE", std::slice::from_ref(key)).await?
+                self.migrate(route, "REPLACE", std::slice::from_ref(key)).await?
             } else if batch.keep == Some(taker) {
                 let requests = [command_with_args("ASKING", []), command_with_args("UNLINK", [key])];
-                let replies = self.order(from, &requests, Fence::ORDER_TIMEOUT).await?;
-                replies.iter().find_map(refusal).map(str::to_owned)
+                self.order_in((from, database), requests.into(), Fence::ORDER_TIMEOUT)
+                    .await?
             } else {
                 self.doubles.push(key.clone());
                 None
@@ -269,30 +364,28 @@ impl SlotRun<'_> {
     }
 }
 
-/// Keeps the leading slots whose keys fit into one listing, and always at least one.
-fn first_keys(mut counts: Vec<(u16, u64)>) -> Vec<(u16, u64)> {
+/// Keeps the leading parts whose keys fit into one listing, and always at least one.
+fn first_keys(counts: BTreeMap<SlotPart, u64>) -> Vec<(SlotPart, u64)> {
     let mut sum = 0;
-    counts.retain_mut(|(_, keys)| {
-        let is_first = sum == 0;
-        *keys = (*keys).min(KEYS_OF_SLOT);
-        sum += *keys;
-        is_first || sum <= KEYS_OF_SLOT
-    });
-    counts
+    let counts = counts.into_iter().map(|(part, keys)| (part, keys.min(KEYS_OF_SLOT)));
+    let fits = |(_, keys): &(SlotPart, u64)| {
+        sum += keys;
+        sum <= KEYS_OF_SLOT
+    };
+    counts.take_while(fits).collect()
 }
 
-/// Splits keys into `MIGRATE` batches, bounded by count and bytes.
-fn portions(keys: &[(Bytes, u64)]) -> Vec<Vec<Bytes>> {
-    let (mut portions, mut sum) = (Vec::<Vec<Bytes>>::new(), 0);
+/// Splits keys into `MIGRATE` batches, bounded by count and bytes. Returns each with its size.
+fn portions(keys: &[(Bytes, u64)], bytes_max: u64) -> Vec<(Vec<Bytes>, u64)> {
+    let mut portions = Vec::<(Vec<Bytes>, u64)>::new();
     for (key, bytes) in keys {
         match portions.last_mut() {
-            Some(last) if last.len() < KEYS_AT_ONCE && sum + bytes <= BYTES_AT_ONCE => last.push(key.clone()),
-            _ => {
-                portions.push(vec![key.clone()]);
-                sum = 0;
+            Some((last, sum)) if last.len() < KEYS_AT_ONCE && *sum + bytes <= bytes_max => {
+                last.push(key.clone());
+                *sum += bytes;
             }
+            _ => portions.push((vec![key.clone()], *bytes)),
         }
-        sum += bytes;
     }
     portions
 }

@@ -12,7 +12,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::text::shell;
 use cfgserver_model::{
     BalanceMetric, DurationMs, InstanceInfo, Instant, RedisCluster, RedisClusterSnapshot, SlotBatch, SlotGoal,
-    SlotSizes, SlotWork, Slots, Term,
+    SlotSizes, SlotWork, SlotWorkAbort, Slots, Term,
 };
 use cfgserver_redis_cluster::{
     NodeSlotView, SetSlot, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, needs_sizes, next_slot_step, plan_slots,
@@ -57,6 +57,8 @@ pub(super) struct SlotRun<'a> {
     pub(super) doubles: Vec<Bytes>,
     /// The slots that stay open, and why.
     pub(super) stuck: BTreeMap<u16, String>,
+    /// The bytes that each target may get before its memory is read again.
+    pub(super) room: BTreeMap<usize, u64>,
 }
 
 impl<'a> SlotRun<'a> {
@@ -80,6 +82,7 @@ impl<'a> SlotRun<'a> {
             asked_at: now,
             listed: SizedKeys::new(),
             stuck: BTreeMap::new(),
+            room: BTreeMap::new(),
         }
     }
 
@@ -94,19 +97,24 @@ impl<'a> SlotRun<'a> {
             SlotJob::Plan => self.plan().await,
             SlotJob::Begin(batch) => self.begin(batch).await,
             SlotJob::Continue => self.continue_batch().await,
+            SlotJob::Verify(arrived) => self.finish_atomic(&arrived).await,
         };
-        let (why, is_full) = match done {
+        let (why, turns_back) = match done {
             Ok(()) => return Ok(()),
             Err(SlotJobError::Later(why)) => return Err(why),
             Err(SlotJobError::Fault(why)) => (why, false),
-            Err(SlotJobError::Full(why)) => (why, true),
+            Err(SlotJobError::TurnBack(why)) => (why, true),
         };
         warn!(target: "cfgserver::control", redis_cluster = %self.cluster.name, error = why, "slots do not move");
         let now = context.state().times(context.times()).log;
         let note = |slots: &mut SlotWork| match &slots.batch {
             None => slots.fail(why),
+            Some(batch) if batch.is_atomic => {
+                slots.fail(why);
+                slots.batch = None;
+            }
             // New keys of an open slot go to the full node, and clients get its refusals.
-            Some(batch) if is_full && !batch.turns_back => roll_back_batch(slots, why),
+            Some(batch) if turns_back && !batch.turns_back => roll_back_batch(slots, why),
             Some(_) => record_batch_failure(slots, why, now),
         };
         self.commit(note).await.map_err(|stop| stop.to_string())
@@ -158,19 +166,19 @@ impl<'a> SlotRun<'a> {
     async fn plan(&mut self) -> Result<(), SlotJobError> {
         let (context, state) = (self.calls.context, self.calls.context.state());
         let input = step_input(context, &state, &self.cluster, self.picture);
-        let Some(goal) = self.cluster.work.slots.as_ref().map(|slots| slots.goal) else {
+        let Some(slots) = &self.cluster.work.slots else {
             return Ok(());
         };
-        let is_first = self.cluster.work.slots.as_ref().is_some_and(|slots| slots.rounds == 0);
+        let (goal, is_first) = (slots.goal, slots.rounds == 0);
         let by = match goal {
             SlotGoal::Even(by) if is_first => by,
             _ => BalanceMetric::Memory,
         };
-        let sizes = match needs_sizes(&input, goal) {
+        let sizes = match needs_sizes(&input, slots) {
             true => measure(self.calls, self.picture, by).await?,
             false => SlotSizes::new(),
         };
-        let planned = plan_slots(&input, goal, &sizes);
+        let planned = plan_slots(&input, slots, &sizes);
         let plan = planned.lines.join("; ");
         info!(target: "cfgserver::control", redis_cluster = %self.cluster.name, %goal, plan, "slots are planned");
         let work = Box::new(adopt_slot_plan(&input, planned));
@@ -314,12 +322,22 @@ impl<'a> SlotRun<'a> {
                 .filter(|(_, step)| has_arrived(step))
                 .map(|(slot, _)| *slot),
         );
-        let name = self.cluster.name.clone();
+        let (batch, name) = (self.batch(), self.cluster.name.clone());
+        let fault = match arrived.is_empty() {
+            true => None,
+            false => self.verify(&arrived).await?,
+        };
         info!(target: "cfgserver::control", redis_cluster = %name, %slots, arrived = arrived.count(), "slots are closed");
         let open = Slots::of(self.stuck.keys().copied());
         let stuck = self.stuck.pop_first();
         self.commit(|work| {
             work.finish(slots, &arrived);
+            fault.into_iter().for_each(|why| work.fail(why));
+            // `close` has succeeded wherever its slots are closed.
+            if batch.route.is_none() && batch.turns_back && work.batch.is_none() {
+                work.ends
+                    .take_if(|end| matches!(end, SlotWorkAbort::Failed(why) if *why == batch.fault));
+            }
             if let Some((_, why)) = stuck {
                 work.ends = None;
                 work.fail(format!(

@@ -13,9 +13,10 @@ use cfgserver_model::{
 };
 use cfgserver_redis_cluster::{NodeSlotView, SlotFindings, eventual_owner, primary_for, unsettled_slots};
 
-use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused};
-use super::sizes::{KEYS_OF_SLOT, count_requests, key_names};
-use crate::conversations::{Request, all};
+use super::calls::{Database, SlotClient, SlotJobError, command_with_args, refusal, refused};
+use super::key_counts::{KeyCounts, SlotPart, count_keys_and_ask, key_names};
+use super::sizes::KEYS_OF_SLOT;
+use crate::conversations::all;
 
 /// Maximum number of slots that are open (migrating) at a time.
 pub(super) const SLOTS_AT_ONCE: u64 = 256;
@@ -39,6 +40,8 @@ pub(super) struct Primaries<'a> {
 pub(super) struct SlotViews {
     pub(super) at: Instant,
     pub(super) slots: Vec<(u16, Vec<NodeSlotView>)>,
+    /// The key counts of each primary, by database.
+    pub(super) counts: Vec<KeyCounts>,
     /// Whether all primaries have the same `cluster_current_epoch`, so that an epoch bumped by one
     /// of them is the highest.
     pub(super) share_epoch: bool,
@@ -63,28 +66,22 @@ impl<'a> Primaries<'a> {
     }
 
     pub(super) async fn ask(&self, calls: SlotClient<'_>, slots: &Slots) -> Result<SlotViews, SlotJobError> {
-        // The view is last: a count says nothing of a node that is no primary any more.
-        let mut requests = count_requests(slots);
-        requests.extend([
-            command_with_args("CLUSTER INFO", []),
-            command_with_args("CLUSTER NODES", []),
-        ]);
-        let (at, requests) = (calls.context.now(), &requests);
-        let asked =
-            (0..self.nodes.len()).map(|place| async move { (place, self.ask_one(calls, place, requests).await) });
+        let at = calls.context.now();
+        let asked = (0..self.nodes.len()).map(|place| async move { (place, self.ask_one(calls, place, slots).await) });
         let asked: BTreeMap<usize, _> = all(asked).await;
-        let asked: Vec<(Vec<u64>, u64, ClusterView)> = asked.into_values().collect::<Result<_, SlotJobError>>()?;
-        let one = |(place, slot): (usize, u16)| {
+        let asked: Vec<(KeyCounts, u64, ClusterView)> = asked.into_values().collect::<Result<_, SlotJobError>>()?;
+        let one = |slot: u16| {
             let nodes = asked.iter().zip(&self.nodes);
             let nodes = nodes.map(|((counts, _, view), (_, its))| {
-                self.slot_at(view, slot, counts[place], &its.instance_info.release)
+                self.slot_at(view, slot, counts.of_slot(slot), &its.instance_info.release)
             });
             (slot, nodes.collect())
         };
         Ok(SlotViews {
             at,
-            slots: slots.iter().enumerate().map(one).collect(),
+            slots: slots.iter().map(one).collect(),
             share_epoch: asked.windows(2).all(|pair| pair[0].1 == pair[1].1),
+            counts: asked.into_iter().map(|(counts, ..)| counts).collect(),
         })
     }
 
@@ -92,20 +89,21 @@ impl<'a> Primaries<'a> {
         &self,
         calls: SlotClient<'_>,
         place: usize,
-        requests: &[Request],
-    ) -> Result<(Vec<u64>, u64, ClusterView), SlotJobError> {
+        slots: &Slots,
+    ) -> Result<(KeyCounts, u64, ClusterView), SlotJobError> {
         let (address, known) = self.nodes[place];
-        let replies = calls.ask(address, requests).await?;
+        // The view is last: a count says nothing of a node that is no primary any more.
+        let requests = ["CLUSTER INFO", "CLUSTER NODES"].map(|command| command_with_args(command, []));
+        let (counts, replies) = count_keys_and_ask(calls, address, slots, &requests).await?;
         let read = || {
-            let [counts @ .., info, view] = replies.as_slice() else {
+            let [info, view] = replies.as_slice() else {
                 return None;
             };
-            let counts = counts.iter().map(reply_as_u64).collect::<Option<Vec<u64>>>()?;
             let epoch = parse_cluster_info(info.as_text()?)?.current_epoch;
-            Some((counts, epoch, parse_cluster_nodes(view.as_text()?).ok()?))
+            Some((epoch, parse_cluster_nodes(view.as_text()?).ok()?))
         };
         let why = || replies.iter().find_map(refusal).unwrap_or("its reply cannot be read");
-        let (counts, epoch, view) = read().ok_or_else(|| refused(address, "CLUSTER", why()))?;
+        let (epoch, view) = read().ok_or_else(|| refused(address, "CLUSTER", why()))?;
         // An owner that was not asked may have keys.
         let has_stranger = view
             .lines()
@@ -148,13 +146,13 @@ impl KeyCopy {
     /// Reads a key from a node. Returns `None` if the node does not have it.
     pub(super) async fn read(
         calls: SlotClient<'_>,
-        address: Address,
+        place: (Address, Database),
         key: &Bytes,
     ) -> Result<Option<Self>, SlotJobError> {
         let asking = |command: &str| [command_with_args("ASKING", []), command_with_args(command, [key])];
         let mut requests = ["TYPE", "MEMORY USAGE", "PTTL", "GETRANGE"].map(asking).concat();
         requests[7].extend(command_with_args(&format!("0 {BYTES_SHOWN}"), []));
-        let replies = calls.ask(address, &requests).await?;
+        let replies = calls.ask_in(place, requests).await?;
         let [_, kind, _, bytes, _, expiry, _, value] = replies.as_slice() else {
             return Ok(None);
         };
@@ -175,7 +173,7 @@ impl KeyCopy {
         text.extend(reply_as_u64(expiry).map(|ms| format!(", expires in {}", format_duration(ms))));
         let mut dump = None;
         if bytes.is_some_and(|bytes| bytes <= COMPARED_BYTES_MAX)
-            && let Some(Reply::Bulk(bytes)) = calls.ask(address, &asking("DUMP")).await?.pop()
+            && let Some(Reply::Bulk(bytes)) = calls.ask_in(place, asking("DUMP").into()).await?.pop()
         {
             dump = Some(bytes);
         }
@@ -188,9 +186,16 @@ impl KeyCopy {
 }
 
 /// Formats the first bytes of a key or value as a quoted, escaped string.
-pub(super) fn shown(bytes: &[u8]) -> String {
+fn shown(bytes: &[u8]) -> String {
     let more = if bytes.len() > BYTES_SHOWN { "..." } else { "" };
     format!("\"{}{more}\"", bytes[..bytes.len().min(BYTES_SHOWN)].escape_ascii())
+}
+
+pub(super) fn named_key(key: &[u8], (slot, database): SlotPart) -> String {
+    match database {
+        0 => format!("key {} of slot {slot}", shown(key)),
+        _ => format!("key {} of slot {slot} in database {database}", shown(key)),
+    }
 }
 
 /// Builds the report of `close`: which nodes hold the keys of each open slot, and which keys
@@ -201,7 +206,8 @@ pub(super) async fn describe_open(
 ) -> Result<SlotFindings, SlotJobError> {
     let (primaries, slots) = (Primaries::of(picture), unsettled_slots(picture));
     let mut found = SlotFindings::default();
-    for (slot, nodes) in primaries.ask(calls, &slots.lowest(SLOTS_AT_ONCE)).await?.slots {
+    let views = primaries.ask(calls, &slots.lowest(SLOTS_AT_ONCE)).await?;
+    for (slot, nodes) in &views.slots {
         let holders = nodes.iter().zip(&primaries.nodes).filter(|(node, _)| node.keys > 0);
         let holders = Vec::from_iter(holders.map(|(node, (address, _))| (*address, node.keys)));
         if found.lines.len() < SLOTS_LISTED {
@@ -209,7 +215,7 @@ pub(super) async fn describe_open(
                 .iter()
                 .map(|(address, keys)| format!("{} on {address}", count(*keys, "key")));
             let keys = Some(Vec::from_iter(keys).join(", ")).filter(|keys| !keys.is_empty());
-            let fate = match eventual_owner(&nodes) {
+            let fate = match eventual_owner(nodes) {
                 Some(owner) => format!("it is closed at {}", primaries.nodes[owner].0),
                 None => "no node is named for it".to_owned(),
             };
@@ -217,9 +223,12 @@ pub(super) async fn describe_open(
                 .lines
                 .push(format!("slot {slot}: {}; {fate}", keys.as_deref().unwrap_or("no keys")));
         }
-        for (place, (one, _)) in holders.iter().enumerate() {
-            for (other, _) in &holders[..place] {
-                list_doubles(calls, slot, [*other, *one], &mut found).await?;
+    }
+    let holders = Vec::from_iter(primaries.nodes.iter().map(|(address, _)| *address).zip(&views.counts));
+    for (place, (one, counts)) in holders.iter().enumerate() {
+        for (other, others) in &holders[..place] {
+            for part in counts.0.keys().filter(|part| others.0.contains_key(part)) {
+                list_doubles(calls, *part, [*other, *one], &mut found).await?;
             }
         }
     }
@@ -232,13 +241,13 @@ pub(super) async fn describe_open(
 
 async fn list_doubles(
     calls: SlotClient<'_>,
-    slot: u16,
+    part: SlotPart,
     both: [Address; 2],
     found: &mut SlotFindings,
 ) -> Result<(), SlotJobError> {
     let mut names = Vec::new();
     for address in both {
-        let keys = key_names(calls, address, &[(slot, 5 * KEYS_OF_SLOT)])
+        let keys = key_names(calls, address, &[(part, 5 * KEYS_OF_SLOT)])
             .await?
             .into_values();
         names.push(BTreeSet::from_iter(keys.flatten()));
@@ -250,16 +259,16 @@ async fn list_doubles(
             break;
         }
         let copies = (
-            KeyCopy::read(calls, both[0], key).await?,
-            KeyCopy::read(calls, both[1], key).await?,
+            KeyCopy::read(calls, (both[0], part.1), key).await?,
+            KeyCopy::read(calls, (both[1], part.1), key).await?,
         );
         if let (Some(one), Some(other)) = copies
             && !one.is_same(&other)
         {
             let [first, second] = both;
             let text = format!(
-                "! key {} of slot {slot} is on {first} ({}) and on {second} ({})",
-                shown(key),
+                "! {} is on {first} ({}) and on {second} ({})",
+                named_key(key, part),
                 one.text,
                 other.text
             );

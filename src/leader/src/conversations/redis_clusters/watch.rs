@@ -122,7 +122,10 @@ impl ClusterWatch {
         // No step goes by answers from before this turn.
         let is_working = context.term().is_some() && self.has_step(context, &state, cluster);
         let mut pause_ms = CALM_MS;
-        if is_concerned || is_working || self.is_due(began) || self.has_news(began).await {
+        // A rollout judges changed nodes by their next INFO.
+        let is_rolled_out =
+            !cluster.config.redis.is_empty() && state.rollout().is_some_and(|rollout| rollout.is_open());
+        if is_concerned || is_working || is_rolled_out || self.is_due(began) || self.has_news(began).await {
             let mut picture = self.look(context, cluster).await;
             if let Some(term) = context.term() {
                 pause_ms = self.lead(context, term, (&state, cluster), &picture).await;

@@ -28,6 +28,19 @@ pub struct JoinTarget<'a> {
     pub config: &'a GroupConfig,
     pub primary: Address,
     pub has_replicas: bool,
+    /// The nodes of a Redis Cluster choose their own ports for replication, whichever cfgserver uses.
+    is_shard: bool,
+}
+
+impl<'a> JoinTarget<'a> {
+    pub fn shard(config: &'a GroupConfig, primary: Address) -> Self {
+        Self {
+            config,
+            primary,
+            has_replicas: true,
+            is_shard: true,
+        }
+    }
 }
 
 impl<'a> From<&'a Group> for JoinTarget<'a> {
@@ -36,6 +49,7 @@ impl<'a> From<&'a Group> for JoinTarget<'a> {
             config: &group.config,
             primary: group.primary,
             has_replicas: group.replicas().next().is_some(),
+            is_shard: false,
         }
     }
 }
@@ -297,7 +311,10 @@ pub(super) fn admission<'a>(
 /// and replicas must all use TLS or none may.
 fn tls_faults(group: JoinTarget<'_>, primary: &AccessConfig, newcomer: &AccessConfig) -> Vec<String> {
     let mut faults = Vec::new();
-    let uses_tls = group.config.tls;
+    let uses_tls = primary
+        .replicates_by_tls
+        .filter(|_| group.is_shard)
+        .unwrap_or(group.config.tls);
     if newcomer.replicates_by_tls.is_some_and(|by_tls| by_tls != uses_tls) {
         let (does, value) = match uses_tls {
             true => ("replicates without TLS, and the group uses it", "yes"),

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use cfgserver_failover::detection::{QueryError, QueryErrorKind, keys_per_database};
-use cfgserver_failover::planner::FleetLookup;
+use cfgserver_failover::planner::{FleetLookup, IncomingData, InstanceCapacity, capacity_blockers};
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::text::{count, data_size};
+use cfgserver_model::text::count;
 use cfgserver_model::{Address, Group, InstanceInfo, JoiningInstance, RedisCluster, Role, ServerRelease, Sighting};
 use cfgserver_state::{DesiredMembers, State};
 
@@ -56,6 +57,8 @@ pub struct JoinRequirements {
     /// The primary's access configuration. `None` while it is unreachable; the check is then
     /// repeated before replication starts.
     pub access: Option<AccessConfig>,
+    /// The primary's last INFO.
+    pub info: Option<Arc<InstanceInfo>>,
 }
 
 impl JoinRequirements {
@@ -70,6 +73,7 @@ impl JoinRequirements {
             bytes: info.map_or(0, |info| info.memory.used),
             database: keys_per_database(&String::from_utf8_lossy(text)).into_keys().max(),
             access: None,
+            info: info.cloned(),
         }
     }
 }
@@ -168,13 +172,10 @@ fn faults(
     found: Option<&Result<JoiningInstanceInfo, QueryError>>,
     data: &JoinRequirements,
 ) -> Result<JoiningInstance, MembershipBlockers> {
-    let owner = state.group_at(address).map(|other| &other.name);
-    let joins = state.joining_or_left_group(address).filter(|id| {
-        let membership = state.membership(*id);
-        *id != group.id && membership.is_some_and(|membership| membership.joining.contains_key(&address))
-    });
-    let joins = joins.and_then(|id| state.group(id)).map(|other| &other.name);
-    if let Some(other) = owner.or(joins) {
+    if let Some(other) = state
+        .owning_group(address)
+        .filter(|other| **other != group.name || state.group_at(address).is_some())
+    {
         return Err(format!("it belongs to group {other}").into());
     }
     let JoiningInstanceInfo {
@@ -229,22 +230,21 @@ fn faults(
     if state.is_drained(address.ip) {
         faults.push("its host is drained".to_owned());
     }
-    if *max_memory > 0 && *max_memory < data.bytes {
-        let (has, needs) = (data_size(*max_memory), data_size(data.bytes));
-        faults.push(format!("its maxmemory is {has}, and the group has {needs} of data"));
-    }
-    if let (Some(has), Some(used)) = (*databases, data.database)
-        && used >= has
-    {
-        faults.push(format!(
-            "it has {}, and the group has keys in database {used}: set databases in its configuration file",
-            count(has.into(), "database")
-        ));
-    }
-    if !info.release.can_replicate_from(&data.release) {
-        let (its, primarys) = (&info.release, data.release.label_next_to(&info.release));
-        faults.push(format!("it runs {its}, and the primary {primarys}"));
-    }
+    let capacity = InstanceCapacity {
+        release: &info.release,
+        max_memory: *max_memory,
+        databases: *databases,
+    };
+    let incoming = IncomingData {
+        release: &data.release,
+        bytes: data.bytes,
+        last_database: data.database,
+    };
+    faults.extend(
+        capacity_blockers(capacity, incoming, "the primary")
+            .iter()
+            .map(|why| format!("it {why}")),
+    );
     if let Some(primary) = &data.access
         && let Err(found) = admission(group, primary, access)
     {
@@ -327,7 +327,7 @@ mod tests {
             release: ServerRelease::redis("7.0.15"),
             bytes: 13 << 30,
             database: Some(4),
-            access: None,
+            ..JoinRequirements::default()
         };
         let newcomers = BTreeMap::from([(NEW, Ok(found))]);
         let leaving = leaving.iter().copied().collect();
@@ -347,10 +347,10 @@ mod tests {
         let expected = [
             format!("{NEW} cannot join orders:"),
             "  it holds 1204 keys".to_owned(),
-            "  its maxmemory is 4.0 GiB, and the group has 13.0 GiB of data".to_owned(),
-            "  it has 4 databases, and the group has keys in database 4: set databases in its configuration file"
-                .to_owned(),
             "  it runs Redis 6.2.14, and the primary 7.0.15".to_owned(),
+            "  it has a maxmemory of 4.0 GiB, and the primary has 13.0 GiB of data".to_owned(),
+            "  it has 4 databases, and the primary has keys in database 4: set databases in its configuration file"
+                .to_owned(),
         ];
         assert_eq!((against.lines, against.with_keys), (expected.to_vec(), vec![NEW]));
     }

@@ -3,7 +3,7 @@ use cfgserver_model::{FailoverKind, GroupMode, Member, RunId, Setting, Sighting,
 use cfgserver_state::{Command, CommandOutcome, Entry, FleetChange, RolloutOptions, apply};
 
 use super::*;
-use crate::rollout::{ObservedSettings, SettingsReport};
+use crate::rollout::{ObservedSettings, SettingsReport, instances};
 
 const SETTING: &str = "timeout";
 const GROUPS: u8 = 40;
@@ -142,9 +142,8 @@ impl Fleet {
                 self.engine.on_progress_committed();
             }
             RolloutStep::Change(groups) => {
-                for id in groups {
-                    let group = self.state.group(id).unwrap().clone();
-                    for address in instances(&group) {
+                for group in groups {
+                    for address in group.instances() {
                         if self.values.get(&address) == Some(&"5") {
                             continue;
                         }
@@ -410,7 +409,7 @@ fn only_the_groups_that_are_meant_are_changed() {
 #[test]
 fn instances_that_cannot_save_their_settings_are_noted() {
     let mut fleet = Fleet::new(RolloutOptions::default());
-    let group = fleet.state.group_named("g00").unwrap().clone();
+    let group = RolloutTarget::named(&fleet.state, &name(0)).unwrap();
     while fleet.changed.is_empty() {
         assert!(fleet.step());
     }

@@ -6,9 +6,9 @@ use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::{
     AbortedSlotWork, BalanceMetric, ClusterNodeId, ClusterShape, ClusterWork, DesiredShardPrimary, GroupMode,
-    JoiningNode, KnownNode, KnownNodes, NodeReplacement, PromotionKind, RedisCluster, RedisClusterConfig,
-    RedisClusterRecovery, ReplaceAfter, Setting, ShardMove, ShardMoveBackoff, SlotBatch, SlotGoal, SlotMove, SlotPlan,
-    SlotRoute, SlotWork, SlotWorkAbort, Slots, Timestamp,
+    JoiningNode, KnownNode, KnownNodes, MigrationOptions, NodeReplacement, PromotionKind, RedisCluster,
+    RedisClusterConfig, RedisClusterRecovery, ReplaceAfter, Setting, ShardLoss, ShardMove, ShardMoveBackoff, SlotBatch,
+    SlotGoal, SlotMove, SlotOptions, SlotPlan, SlotRoute, SlotWork, SlotWorkAbort, Slots, Timestamp,
 };
 use cfgserver_redis_cluster::{ClusterAction, ClusterRequest, MissingReport};
 use cfgserver_state::{AppliedRedisCluster, Command, FleetChange, PlannedWorkChange, RedisClusterChange, State};
@@ -32,6 +32,7 @@ fn config() -> RedisClusterConfig {
             replicas: Some(1),
         },
         settings: vec![Setting::Mode(GroupMode::Observe)],
+        ..RedisClusterConfig::default()
     }
 }
 
@@ -73,7 +74,7 @@ fn moving(kind: PromotionKind) -> ClusterWork {
     }
 }
 
-/// Every field is filled.
+/// Every field of 0.4.0 is filled.
 fn work() -> ClusterWork {
     ClusterWork {
         wishes: BTreeMap::from([(1, wish())]),
@@ -97,6 +98,7 @@ fn work() -> ClusterWork {
             at: BTreeSet::from([v4(4)]),
             until: END,
             promoted_at: Some(END),
+            heir: None,
         }),
         retired: vec![(id("5"), v4(5))],
         freed: BTreeSet::from([v4(6)]),
@@ -105,7 +107,9 @@ fn work() -> ClusterWork {
         halted: Some(AbortedSlotWork {
             goal: SlotGoal::Close,
             end: SlotWorkAbort::Cancelled,
+            options: SlotOptions::default(),
         }),
+        ..ClusterWork::default()
     }
 }
 
@@ -146,7 +150,40 @@ fn slot_work() -> SlotWork {
         moved_bytes: 300,
         pinned: Some((Slots::of([9]), "a big key".to_owned())),
         ends: Some(SlotWorkAbort::Failed("OOM".to_owned())),
+        options: SlotOptions::default(),
     }
+}
+
+/// The fields that need feature level 6.
+fn with_repairs() -> (RedisClusterConfig, ClusterWork) {
+    let migration = MigrationOptions {
+        rate: "20mb".parse().ok(),
+        key_by_key: true,
+    };
+    let config = RedisClusterConfig {
+        migration,
+        remove_first: vec![v4(1)],
+        redis: BTreeMap::from([("timeout".to_owned(), "5".to_owned())]),
+        ..config()
+    };
+    let options = SlotOptions {
+        migration,
+        keeps_shards: true,
+        keeps_replicas: true,
+    };
+    let loss = ShardLoss {
+        address: v4(1),
+        run_id: run_id('b'),
+        keys_before: 1_000,
+        keys_after: 3,
+        at: END,
+    };
+    let mut work = work();
+    (work.forgotten, work.losses) = (BTreeSet::from([id("7")]), BTreeMap::from([(1, loss)]));
+    work.recovery.as_mut().unwrap().heir = Some(id("2"));
+    work.slots.as_mut().unwrap().options = options;
+    work.halted.as_mut().unwrap().options = options;
+    (config, work)
 }
 
 pub(super) fn commands() -> Vec<Command> {
@@ -167,6 +204,7 @@ pub(super) fn commands() -> Vec<Command> {
         config,
         nodes,
         begins: goal.map(|goal| (goal, BTreeSet::from([v4(6)]))),
+        options: SlotOptions::default(),
     };
     let fleet = FleetChange {
         redis_clusters: BTreeMap::from([
@@ -237,12 +275,17 @@ fn records_of_redis_clusters_keep_their_bytes() {
         let state = State::from_records(records).map_err(std::io::Error::other)?;
         Ok(state.all_records().swap_remove(1).value.unwrap())
     };
-    for (title, work) in [("at rest", ClusterWork::default()), ("with all kinds of work", work())] {
+    let (newer_config, newer_work) = with_repairs();
+    for (title, config, work) in [
+        ("at rest", config(), ClusterWork::default()),
+        ("with all kinds of work", config(), work()),
+        ("with options and repairs", newer_config, newer_work),
+    ] {
         let cluster = RedisCluster {
             name: name("carts"),
             version: 290,
             changed: 280,
-            config: config(),
+            config,
             nodes: nodes(),
             work,
         };

@@ -1,17 +1,22 @@
 //! Reads `[redis-clusters.NAME]`.
 
-use cfgserver_model::{Address, HostPort, RedisClusterConfig, RedisClusterName, ReplaceAfter, parse_duration};
+use cfgserver_model::{
+    Address, HostPort, MigrationRate, RedisClusterConfig, RedisClusterName, ReplaceAfter, parse_duration,
+};
 use toml::de::DeValue;
 
 use super::{FileContext, FleetParser};
 use crate::tools::fleet_file::table::{self, TomlEntry, entries, text, texts};
 
 pub(super) const SECTION: &str = "redis-clusters";
-const OWN: [&str; 5] = ["seeds", "spares", "replace-after", "shards", "replicas"];
 
 /// All options of the section.
 pub(super) fn options() -> Vec<&'static str> {
-    OWN.into_iter().chain(RedisClusterConfig::SETTINGS).collect()
+    RedisClusterConfig::OPTIONS
+        .into_iter()
+        .chain(["redis"])
+        .chain(RedisClusterConfig::SETTINGS)
+        .collect()
 }
 
 impl FleetParser {
@@ -36,8 +41,17 @@ impl FleetParser {
                 "replace-after" => replace_after(entry.value).map(|after| config.replace_after = after),
                 "shards" => table::number(entry.value).map(|shards| config.shape.shards = Some(shards)),
                 "replicas" => table::number(entry.value).map(|replicas| config.shape.replicas = Some(replicas)),
+                "remove-first" => spares(entry.value).map(|nodes| config.remove_first = nodes),
+                "migration-rate" => rate(entry.value).map(|rate| config.migration.rate = Some(rate)),
+                "migrate-key-by-key" => table::yes_or_no(entry.value).map(|is_on| config.migration.key_by_key = is_on),
+                "redis" => {
+                    config.redis = self.redis(source, &[SECTION, name.as_str(), "redis"], &entry);
+                    continue;
+                }
                 option if table::row(option).is_some_and(|row| RedisClusterConfig::SETTINGS.contains(&row.name)) => {
-                    config.settings.extend(self.setting(source, &of, &entry, &OWN));
+                    config
+                        .settings
+                        .extend(self.setting(source, &of, &entry, &RedisClusterConfig::OPTIONS));
                     continue;
                 }
                 _ => {
@@ -83,6 +97,10 @@ fn spares(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
         DeValue::Array(list) if list.is_empty() => Ok(Vec::new()),
         value => table::addresses(value),
     }
+}
+
+fn rate(value: &DeValue<'_>) -> Result<MigrationRate, String> {
+    text(value).unwrap_or_default().parse()
 }
 
 fn replace_after(value: &DeValue<'_>) -> Result<ReplaceAfter, String> {

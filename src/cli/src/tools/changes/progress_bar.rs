@@ -1,0 +1,138 @@
+//! A progress bar with rate and time left, drawn on standard error if that is a terminal.
+
+use cfgserver_leader::planned_work::{DrainPhase, PlannedStatus, SplitPhase};
+use indicatif::{ProgressBar, ProgressStyle};
+
+/// What a bar counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProgressUnit {
+    Bytes,
+    Primaries,
+    /// The total is unknown.
+    Keys,
+}
+
+/// How much of the work is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Progress {
+    pub(super) unit: ProgressUnit,
+    pub(super) done: u64,
+    pub(super) total: u64,
+}
+
+impl Progress {
+    /// Returns the progress of the longest kind of work that is under way.
+    pub(super) fn of(status: &PlannedStatus) -> Option<Self> {
+        let sum = |unit, parts: &mut dyn Iterator<Item = (u64, u64)>| {
+            let (done, total) = parts.fold((0, 0), |(done, total), part| (done + part.0, total + part.1));
+            (done + total > 0).then_some(Self { unit, done, total })
+        };
+        let slots = status
+            .redis_clusters
+            .iter()
+            .map(|row| (row.bytes_moved, row.bytes_moved + row.bytes_left));
+        let copies = status.groups.iter().map(|row| (row.copied_bytes, row.total_bytes));
+        let cleaning = status.splits.iter().filter(|row| row.phase == SplitPhase::Cleaning);
+        let drains = status
+            .drains
+            .iter()
+            .filter(|row| row.phase != DrainPhase::Ready && row.left > 0);
+        sum(ProgressUnit::Bytes, &mut slots.chain(copies))
+            .or_else(|| sum(ProgressUnit::Keys, &mut cleaning.map(|row| (row.keys_seen, 0))))
+            .or_else(|| {
+                let mut moved = drains.map(|row| (row.primaries.saturating_sub(row.left), row.primaries.max(row.left)));
+                sum(ProgressUnit::Primaries, &mut moved)
+            })
+    }
+}
+
+impl ProgressUnit {
+    fn style(self) -> ProgressStyle {
+        let template = match self {
+            Self::Bytes => "[{bar:30}] {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}, {eta} left",
+            Self::Primaries => "[{bar:30}] {pos} of {len} primaries, {per_sec:1}, {eta} left",
+            Self::Keys => "{spinner} {human_pos} keys checked, {per_sec:0}",
+        };
+        let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+        style.progress_chars("=> ").tick_chars("-\\|/ ")
+    }
+}
+
+/// The bar of one command. It is erased when it is dropped.
+#[derive(Debug, Default)]
+pub(super) struct WorkBar(Option<(ProgressUnit, ProgressBar)>);
+
+impl WorkBar {
+    /// Draws the progress, or erases the bar if there is none.
+    pub(super) fn show(&mut self, progress: Option<Progress>) {
+        // The rate starts anew with other work.
+        let continues = |(unit, bar): &(ProgressUnit, ProgressBar)| {
+            progress.is_some_and(|now| now.unit == *unit && now.done >= bar.position())
+        };
+        if let Some((_, bar)) = self.0.take_if(|shown| !continues(shown)) {
+            bar.finish_and_clear();
+        }
+        let Some(Progress { unit, done, total }) = progress else {
+            return;
+        };
+        let (_, bar) = self.0.get_or_insert_with(|| {
+            let bar = ProgressBar::new(total).with_style(unit.style()).with_position(done);
+            // What was done before this command began does not count for the rate.
+            bar.reset_eta();
+            (unit, bar)
+        });
+        bar.set_length(total.max(done));
+        bar.set_position(done);
+    }
+
+    /// Hides the bar while `print` writes lines.
+    pub(super) fn around(&self, print: impl FnOnce()) {
+        match &self.0 {
+            Some((_, bar)) => bar.suspend(print),
+            None => print(),
+        }
+    }
+}
+
+impl Drop for WorkBar {
+    fn drop(&mut self) {
+        self.show(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_leader::planned_work::{ClusterRow, DrainRow, MembersRow, SplitRow};
+
+    use super::*;
+
+    #[test]
+    fn the_bar_counts_the_longest_kind_of_work() {
+        let shown = |status: &PlannedStatus| Progress::of(status).map(|one| (one.unit, one.done, one.total));
+        let mut status = PlannedStatus::default();
+        assert_eq!(shown(&status), None);
+        status.drains.push(DrainRow {
+            primaries: 12,
+            left: 9,
+            ..DrainRow::default()
+        });
+        assert_eq!(shown(&status), Some((ProgressUnit::Primaries, 3, 12)));
+        status.splits.push(SplitRow {
+            phase: SplitPhase::Cleaning,
+            keys_seen: 70,
+            ..SplitRow::default()
+        });
+        assert_eq!(shown(&status), Some((ProgressUnit::Keys, 70, 0)));
+        status.groups.push(MembersRow {
+            copied_bytes: 10,
+            total_bytes: 40,
+            ..MembersRow::default()
+        });
+        status.redis_clusters.push(ClusterRow {
+            bytes_moved: 100,
+            bytes_left: 200,
+            ..ClusterRow::default()
+        });
+        assert_eq!(shown(&status), Some((ProgressUnit::Bytes, 110, 340)));
+    }
+}
