@@ -170,7 +170,7 @@ pub(super) fn read_region(line: RegionArgs, variables: EnvVars) -> Result<Invoca
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RedisClusterSubcommand {
-    /// Make a replica the primary of its shard: without losing a write, or in place of a dead primary
+    /// Make a replica the primary of its shard; no write is lost, unless its primary is dead (--force)
     Promote(Box<MutationArgs<PromoteOptions>>),
     /// Let a spare take the place of a node
     Replace(Box<MutationArgs<ReplaceOptions>>),

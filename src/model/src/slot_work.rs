@@ -200,6 +200,9 @@ pub struct SlotBatch {
     pub turns_back: bool,
     /// The replicas of a dead source were told to pause writes.
     pub holds_writes: bool,
+    /// The target's `evicted_keys` before the batch, if it can evict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evicted_keys: Option<u64>,
 }
 
 /// Why slot work ended before reaching its goal.
@@ -268,6 +271,15 @@ impl SlotWork {
     /// Marks the work as failed, unless it is already ending for another reason.
     pub fn fail(&mut self, why: String) {
         self.ends.get_or_insert(SlotWorkAbort::Failed(why));
+    }
+
+    /// Marks the work as failed, and keeps the reason even if it is already ending for another one.
+    pub fn fail_also(&mut self, why: String) {
+        self.ends = Some(SlotWorkAbort::Failed(match self.ends.take() {
+            Some(SlotWorkAbort::Failed(first)) if first.contains(&why) => first,
+            Some(SlotWorkAbort::Failed(first)) => format!("{first}. Also, {why}"),
+            Some(SlotWorkAbort::Cancelled) | None => why,
+        }));
     }
 
     /// Removes slots from the plan and returns their estimated size in bytes.

@@ -6,6 +6,8 @@ use cfgserver_model::{
 };
 use cfgserver_state::State;
 
+use crate::way_out;
+
 /// The replicated record and the observed snapshot of one Redis Cluster, from which its next step
 /// is planned.
 #[derive(Clone, Copy)]
@@ -53,6 +55,10 @@ impl<'a> ClusterInput<'a> {
     /// Returns why keys cannot move now. That needs a reply from every primary, and no former
     /// primary that still claims its slots.
     pub(super) fn missing_primary(&self) -> Option<String> {
+        self.missing_primary_except(|_| false)
+    }
+
+    pub(super) fn missing_primary_except(&self, is_exempt: impl Fn(ShardNumber) -> bool) -> Option<String> {
         // A former primary that is back has old keys, and claims their slots.
         let mut nodes = self
             .snapshot
@@ -61,7 +67,7 @@ impl<'a> ClusterInput<'a> {
             .filter(|(id, node)| node.shard.is_some() && !self.snapshot.is_primary(id));
         let former = nodes.find(|(_, node)| node.report().is_some_and(|its| its.view.own.primary.is_none()));
         let former = former.map(|(_, node)| format!("{} has not heard of its successor yet", node.address));
-        let absent = self.absent_primary(|_, node| node.is_up() && !node.is_suspected);
+        let absent = self.absent_primary(|shard, node| node.is_up() && !node.is_suspected || is_exempt(shard));
         absent.or(former).or_else(|| self.unresolved_name())
     }
 
@@ -75,7 +81,14 @@ impl<'a> ClusterInput<'a> {
         } else {
             "does not answer"
         };
-        Some(format!("{}, the primary of shard {shard}, {what}", node.address))
+        let advice = match self.is_stuck(shard) {
+            true => format!("; {}", way_out(self, shard)),
+            false => String::new(),
+        };
+        Some(format!(
+            "{}, the primary of shard {shard}, {what}{advice}",
+            node.address
+        ))
     }
 
     pub(super) fn is_drained(&self, address: Address) -> bool {

@@ -28,10 +28,23 @@ enum JoinStage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct JoinTimeouts {
     since: BTreeMap<(ClusterNodeId, JoinStage), Instant>,
+    /// Since when each joining spare has refused all orders.
+    refusing: BTreeMap<ClusterNodeId, Instant>,
     failed: BTreeMap<Address, (ClusterNodeId, String, Instant)>,
 }
 
 impl JoinTimeouts {
+    /// Notes the result of an order to a joining spare.
+    pub(super) fn note_order(&mut self, (id, address): (&ClusterNodeId, Address), fault: Option<&str>, now: Instant) {
+        let Some(fault) = fault else {
+            self.refusing.remove(id);
+            return;
+        };
+        if now.since(*self.refusing.entry(id.clone()).or_insert(now)) >= CONNECT_MS {
+            self.failed.insert(address, (id.clone(), with_retry(fault), now));
+        }
+    }
+
     /// Advances the timers, and adds the spares that have failed to the snapshot.
     pub(super) fn update(&mut self, cluster: &RedisCluster, picture: &mut RedisClusterSnapshot) {
         let (now, before) = (picture.at, std::mem::take(&mut self.since));
@@ -53,6 +66,8 @@ impl JoinTimeouts {
                 }
             }
         }
+        self.refusing
+            .retain(|id, _| cluster.work.claimed_spares().any(|(claimed, _)| claimed == id));
         self.failed.retain(|_, (.., at)| now.since(*at) < PASSED_OVER_MS);
         let failed = self.failed.iter();
         picture.failed_joins = failed
@@ -65,7 +80,10 @@ impl JoinTimeouts {
 fn stages(picture: &RedisClusterSnapshot, own: &ClusterNodeReport, was_meeting: bool) -> Vec<(JoinStage, DurationMs)> {
     let connect_ms = CONNECT_MS.max(picture.node_timeout_ms.saturating_mul(CONNECT_TIMEOUTS));
     let id = &own.view.id;
-    if picture.reachable_nodes().any(|(_, its)| its.view.line(id).is_none()) {
+    if picture
+        .reachable_nodes()
+        .any(|(node, its)| !node.is_suspected && its.view.line(id).is_none())
+    {
         let has_begun = was_meeting || own.view.has_handshake || !own.view.others.is_empty();
         return Vec::from_iter(has_begun.then_some((JoinStage::Meeting, connect_ms)));
     }
@@ -97,6 +115,10 @@ impl JoinStage {
             Self::Connecting => format!("did not connect to its primary within {limit}: its log says why"),
             Self::Syncing => format!("did not finish its full resync within {limit}: its log says why"),
         };
-        format!("{why}. It is tried again after {}", format_duration(PASSED_OVER_MS))
+        with_retry(&why)
     }
+}
+
+fn with_retry(why: &str) -> String {
+    format!("{why}. It is tried again after {}", format_duration(PASSED_OVER_MS))
 }

@@ -196,8 +196,10 @@ fn may_reset(input: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
     let was_synced = retired.instance_info.primary_link_up || retired.instance_info.primary_link_down_ms.is_some();
     let mut planned = input.cluster.work.slots.iter();
     let leaves = planned.any(|slots| slots.plan.leaving.contains_key(&retired.view.id));
-    let is_kept =
-        |shard| picture.in_sync_replicas(shard).next().is_some() || leaves && picture.replicas(shard).next().is_none();
+    let is_alone = |shard| {
+        picture.replicas(shard).next().is_none() && picture.primary(shard).is_some_and(|(_, primary)| primary.is_up())
+    };
+    let is_kept = |shard| picture.in_sync_replicas(shard).next().is_some() || leaves && is_alone(shard);
     let is_empty =
         retired.instance_info.keys == 0 && !retired.instance_info.loading && retired.view.own.slots.is_empty();
     match (retired.instance_info.role, shard) {
@@ -241,7 +243,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let has_no_source = input.is_stuck(replacing.shard);
     let is_empty = spare.is_some_and(|spare| spare.instance_info.keys == 0 && !spare.instance_info.loading);
     let is_late = input.has_failed_to_join(&replacing.spare, replacing.spare_address);
-    if has_died || is_late || has_no_source && has_met && is_empty {
+    if has_died || has_met && (is_late || has_no_source && is_empty) {
         retire(work, &replacing.spare, replacing.spare_address);
     }
     if picture.is_primary(&replacing.spare) {

@@ -10,7 +10,7 @@ use cfgserver_model::{
     Address, BalanceMetric, ClusterNodeId, ClusterWork, DesiredShardPrimary, DurationMs, MigrationOptions, NodeId,
     ObservedClusterNode, RedisClusterName, ShardNumber,
 };
-use cfgserver_state::Zones;
+use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, REDIS_CLUSTERS_LEVEL, Zones};
 pub use dead_primaries::way_out;
 use serde::{Deserialize, Serialize};
 
@@ -53,12 +53,28 @@ pub enum ClusterAction {
     Reshard(BalanceMetric),
     /// Like `Reshard`. A leader that does not know the options must refuse it, not ignore them.
     ReshardWith(BalanceMetric, MigrationOptions),
+    /// Like `Promote`, and also if the primary is dead.
+    ForcePromote(Address),
     /// The slots of this dead primary are served again, without its keys.
     Abandon(Address),
     /// The nodes forget this node or, without an address, all dead nodes that have no slots.
     Forget(Option<Address>),
     /// A former node stops being a spare.
     Release(Address),
+}
+
+impl ClusterAction {
+    /// The feature level from which a leader knows this action.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::Promote(_) | Self::Replace { .. } | Self::Takeover { .. } | Self::Close { .. } | Self::Reshard(_) => {
+                REDIS_CLUSTERS_LEVEL
+            }
+            Self::ReshardWith(..) | Self::ForcePromote(_) | Self::Abandon(_) | Self::Forget(_) | Self::Release(_) => {
+                CLUSTER_REPAIRS_LEVEL
+            }
+        }
+    }
 }
 
 /// A cfgserver node's report to the leader: the shard primaries that it cannot reach, and for how
@@ -109,6 +125,7 @@ pub fn check_request(
         ClusterAction::Close { keep } => slots::close(&mut check, *keep, found),
         ClusterAction::Reshard(by) => slots::reshard(&mut check, *by, MigrationOptions::default(), found),
         ClusterAction::ReshardWith(by, migration) => slots::reshard(&mut check, *by, *migration, found),
+        ClusterAction::ForcePromote(address) => check.force_promote(*address),
         ClusterAction::Abandon(address) => check.abandon(*address),
         ClusterAction::Forget(address) => check.forget(*address),
         ClusterAction::Release(address) => check.release(*address),
@@ -163,6 +180,19 @@ impl<'a> ClusterPreflight<'a> {
         );
     }
 
+    fn force_promote(&mut self, address: Address) {
+        let picture = self.input.snapshot;
+        let replica = picture.node_at(address).filter(|(id, _)| !picture.is_primary(id));
+        let orphan = replica.and_then(|(id, node)| {
+            picture.primary(node.shard?)?.1.down_ms()?;
+            Some((node.shard?, id))
+        });
+        match orphan {
+            Some((shard, id)) => self.force(shard, id, address),
+            None => self.promote(address),
+        }
+    }
+
     fn promote(&mut self, address: Address) {
         let input = self.input;
         let Some((id, node, shard)) = self.node_at(address) else {
@@ -171,12 +201,11 @@ impl<'a> ClusterPreflight<'a> {
         if input.snapshot.is_primary(id) {
             return self.add_line(format!("{address} is the primary of shard {shard} already"));
         }
-        if input
-            .snapshot
-            .primary(shard)
-            .is_some_and(|(_, primary)| primary.down_ms().is_some())
-        {
-            return self.force(shard, id, address);
+        if input.is_stuck(shard) {
+            return self.refuse([format!(
+                "the primary of shard {shard} is down: {}",
+                way_out(input, shard)
+            )]);
         }
         self.refuse_if_busy();
         let against = primary::ineligibility(input, shard, id, ShardMovePurpose::Stay);
@@ -283,13 +312,28 @@ impl<'a> ClusterPreflight<'a> {
         };
         for (id, node) in named {
             let at = node.address;
-            if picture.is_primary(id) && address.is_none() {
-                continue;
-            } else if let Some(shard) = node.shard.filter(|_| picture.is_primary(id) && !node.is_up()) {
-                self.refuse([format!(
-                    "{at} has the slots of shard {shard}: {}",
+            let has_no_primary =
+                |shard: &ShardNumber| picture.primary(*shard).is_some_and(|(_, primary)| !primary.is_up());
+            let mut routes = input
+                .cluster
+                .work
+                .slots
+                .iter()
+                .filter_map(|slots| slots.batch.as_ref()?.route.as_ref());
+            let needed = match node.shard.filter(has_no_primary) {
+                Some(shard) => Some(format!(
+                    "{at} may have the last copy of shard {shard}: {}",
                     way_out(input, shard)
-                )]);
+                )),
+                None => routes
+                    .any(|route| route.to == *id)
+                    .then(|| format!("{at} may have keys of open slots: start it")),
+            };
+            if let Some(why) = needed {
+                match address {
+                    Some(_) => self.refuse([why]),
+                    None => self.add_line(why),
+                }
             } else if node.is_up() && (node.shard.is_some() || node.info().is_some_and(|info| info.keys > 0)) {
                 self.refuse([format!(
                     "{at} runs, and has a shard or keys: stop it, or: cfgserver redis-cluster replace {at}"

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::planner::restarted_with_less;
 use cfgserver_model::{
-    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, DurationMs, InstanceInfo, Instant, RedisClusterName,
-    RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
+    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, DurationMs, InstanceInfo, Instant, RedisCluster,
+    RedisClusterName, RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
 };
 
 use super::UnreachableReports;
@@ -107,6 +107,13 @@ impl ClusterSightings {
             last.or_insert_with(|| LastAnswers::new(answers)).update(answers);
         }
         self.addresses.insert(address, result);
+    }
+
+    /// Records the result of an order, so that a spare that keeps refusing to join is given up.
+    pub fn note_order(&mut self, cluster: &RedisCluster, address: Address, fault: Option<&str>, now: Instant) {
+        if let Some(spare) = cluster.work.claimed_spares().find(|(_, claimed)| *claimed == address) {
+            self.joins.note_order(spare, fault, now);
+        }
     }
 
     /// Whether `info` equals the last `CLUSTER INFO` reply from this address.

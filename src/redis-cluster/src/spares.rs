@@ -39,6 +39,14 @@ pub(super) fn join_blocker(input: &ClusterInput<'_>, address: Address, shard: Op
         Some(Ok(answers)) => answers,
     };
     let (info, view) = (&answers.instance_info, &answers.view);
+    if let Some((_, why)) = input
+        .snapshot
+        .failed_joins
+        .get(&address)
+        .filter(|(id, _)| *id == view.id)
+    {
+        return Some(why.clone());
+    }
     if let Some(owner) = input.state.other_owner(input.cluster, address, &view.id) {
         return Some(owner.to_string());
     }

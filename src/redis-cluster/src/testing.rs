@@ -342,6 +342,11 @@ impl MockCluster {
         self.commit(Command::RedisCluster { name, change });
     }
 
+    pub fn note_order(&mut self, node: u8, fault: Option<&str>) {
+        let cluster = self.cluster().clone();
+        self.sightings.note_order(&cluster, at(node), fault, Instant(self.now));
+    }
+
     /// Advances the time by `ms`, polling before and after.
     pub fn advance(&mut self, ms: DurationMs) {
         self.poll();

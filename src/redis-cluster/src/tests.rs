@@ -167,3 +167,16 @@ fn nodes_that_use_tls_only_among_themselves_migrate_and_replicate_by_their_tls_p
     );
     assert!(replica.replicates_from(at(1), &source) && !replica.replicates_from(at(2), &target));
 }
+
+#[test]
+fn a_spare_that_refuses_its_orders_is_given_up_after_a_while() {
+    let mut bench = MockCluster::new();
+    assert!(bench.claim("carts", 7));
+    let mut failed = Vec::new();
+    for fault in [Some("NOPERM"), None, Some("NOPERM"), Some("NOPERM"), Some("NOPERM")] {
+        bench.note_order(7, fault);
+        bench.advance(10_000);
+        failed.push(bench.picture.failed_joins.contains_key(&at(7)));
+    }
+    assert_eq!(failed, [false, false, false, false, true]);
+}

@@ -78,7 +78,9 @@ impl RedisClusterChange {
             work.forgotten.is_empty()
                 && work.losses.is_empty()
                 && work.recovery.iter().all(|recovery| recovery.heir.is_none())
-                && work.slots.iter().all(|slots| is_default(&slots.options))
+                && work.slots.iter().all(|slots| {
+                    is_default(&slots.options) && slots.batch.iter().all(|batch| batch.evicted_keys.is_none())
+                })
         };
         level(!matches!(self, Self::Work { work, .. } if !is_basic(work)))
     }
@@ -86,10 +88,7 @@ impl RedisClusterChange {
 
 impl AppliedRedisCluster {
     pub(super) fn level(&self) -> u32 {
-        let is_basic = |config: &RedisClusterConfig| {
-            is_default(&config.migration) && config.remove_first.is_empty() && config.redis.is_empty()
-        };
-        level(is_default(&self.options) && self.config.iter().all(is_basic))
+        level(is_default(&self.options) && self.config.iter().all(RedisClusterConfig::is_basic))
     }
 }
 

@@ -32,7 +32,7 @@ fn the_keys_of_every_database_are_counted_and_moved() {
     let shards = Shards::start(&lab, &program, Shards::THREE, &["cluster-databases 4"]);
     let (from, to) = (&shards.servers[0], &shards.servers[2]);
     let node = watcher(&lab, &shards, "");
-    let write = "for n = 1, 900 do redis.pcall('SET', ARGV[1] .. n, string.rep('v', 1000)) end return 1";
+    let write = "for n = 1, 150 do redis.pcall('SET', ARGV[1] .. n, string.rep('v', 10000)) end return 1";
     let tag = (0..)
         .map(|number| format!("{{{number}}}"))
         .find(|tag| from.slot_of(tag) <= shards.slots[0].1)

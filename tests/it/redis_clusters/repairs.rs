@@ -12,8 +12,8 @@ use super::{
 /// Runs `cfgserver redis-cluster VERB ADDRESS` as soon as its checks pass.
 #[track_caller]
 fn repair(node: &Node, verb: &str, server: &Server, done: &str) {
-    let words = ["redis-cluster", verb, &server.name()].map(str::to_owned);
-    let with = |option| [&words.each_ref().map(String::as_str)[..], &[option]].concat();
+    let line = format!("redis-cluster {verb} {}", server.name());
+    let with = |option| Vec::from_iter(line.split(' ').chain([option]));
     wait_until("the checks pass", SOON, || run(node, &with("--check")).0 == 2);
     expect(node, &with("--json"), 64, "needs --yes");
     expect(node, &with("--yes"), 0, done);
@@ -36,7 +36,7 @@ fn a_restarted_replica_is_promoted_and_a_lost_shard_is_abandoned() {
             "cluster-primary-down",
             &format!("promote {}", shards.servers[1].name()),
         );
-        repair(&node, "promote", &shards.servers[1], "is the primary");
+        repair(&node, "promote --force", &shards.servers[1], "is the primary");
         assert_eq!(shards.keys(), keys);
 
         [5, 4].into_iter().for_each(|at| shards.servers[at].kill());
@@ -77,18 +77,19 @@ fn a_primary_that_died_before_the_import_is_replaced_and_its_instance_released()
     with_each_release(|lab, program| {
         let mut shards = Shards::start(lab, program, Shards::THREE, &[]);
         let (spare, node) = (Server::start(lab, program, 9, &[]), Node::alone(lab));
-        shards.servers[2].kill();
-        wait_until("Redis fails over", FAILOVER, || shards.servers[3].is_primary());
+        shards.servers[0].kill();
+        wait_until("Redis fails over", FAILOVER, || shards.servers[1].is_primary());
+        let (seed, spares) = (shards.servers[1].name(), spares(&[&spare]));
         manage(
             &node,
-            &shards.section(NAME, &(spares(&[&spare]) + "replace-after = \"1s\"\n")),
+            &format!("[redis-clusters.{NAME}]\nseeds = [\"{seed}\"]\n{spares}replace-after = \"1s\"\n"),
         );
         wait_until("the spare copies the new primary", FAILOVER, || {
-            spare.copies(&shards.servers[3])
+            spare.copies(&shards.servers[1])
         });
         wait_well(&node, 6);
-        shards.servers[2].restart();
-        let former = shards.servers[2].name();
+        shards.servers[0].restart();
+        let former = shards.servers[0].name();
         wait_status(&node, "it is a spare", |status| {
             (status["spares"][0]["address"] == former && status["spares"][0]["unfit"] == "").then_some(())
         });

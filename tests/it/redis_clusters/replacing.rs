@@ -112,7 +112,7 @@ fn a_primary_without_a_replica_is_never_replaced() {
     expect(&node, &replace, 1, "it has no replica");
     shards.servers[0].kill();
     wait_finding(&node, "cluster-primary-down", "it is not replaced");
-    expect(&node, &replace, 1, "it has no replica");
+    expect(&node, &replace, 1, "no other node has its data");
     holds_for("the spare stays alone", Duration::from_millis(2 * TIMEOUT_MS), || {
         spare.times_told("meet") == 0
     });

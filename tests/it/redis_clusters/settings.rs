@@ -28,7 +28,12 @@ fn settings_are_rolled_out_to_nodes_and_spares_and_drift_is_reported() {
         });
         assert!(has(&spare, "timeout", "0"), "the defaults are those of groups");
         wait_until("nothing is left", SOON, || plan(lab, &node, &file).0 == 0);
-        expect(&node, &["export"], 0, "[redis-clusters.carts.redis]");
+        expect(
+            &node,
+            &["export", "--format", "toml"],
+            0,
+            "[redis-clusters.carts.redis]",
+        );
 
         shards.servers[3].call(&["CONFIG", "SET", "maxmemory", "32mb"]);
         let (code, said) = plan(lab, &node, &file);

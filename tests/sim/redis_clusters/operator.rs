@@ -150,7 +150,8 @@ impl Operator {
             ClusterAction::Replace { .. } => "accepted: replace",
             ClusterAction::Takeover { .. } => "accepted: takeover",
             ClusterAction::Close { .. } => "accepted: close",
-            ClusterAction::Reshard(_) => "accepted: reshard",
+            ClusterAction::Reshard(_) | ClusterAction::ReshardWith(..) => "accepted: reshard",
+            other => panic!("the simulated operator never asks for {other:?}"),
         };
         let request = ClusterRequest {
             name: name(),

@@ -1,6 +1,6 @@
 //! The episodes about slots: a resharding with a death in it, and slots that another program leaves open.
 
-use cfgserver_model::BalanceMetric;
+use cfgserver_model::{BalanceMetric, MigrationOptions};
 use cfgserver_redis_cluster::ClusterAction;
 use cfgserver_state::{Command, RedisClusterChange};
 
@@ -28,7 +28,14 @@ impl Operator {
                 .map(|slot| (slot, 100 << world.chance.index(5)))
                 .collect();
         });
-        if !self.request(ClusterAction::Reshard(BalanceMetric::Memory)).await {
+        let migration = MigrationOptions {
+            rate: "10kb".parse().ok().filter(|_| sim.now().is_multiple_of(7)),
+            key_by_key: sim.now().is_multiple_of(5),
+        };
+        if !self
+            .request(ClusterAction::ReshardWith(BalanceMetric::Memory, migration))
+            .await
+        {
             return;
         }
         let (mut dead, mut waited_ms) = (None, 0);

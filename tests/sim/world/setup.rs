@@ -108,6 +108,7 @@ pub(super) fn found(core: &mut Core) {
 fn apply_first(state: &State, request: &str) -> Command {
     let none = FleetPlanInput {
         seeds: &BTreeMap::new(),
+        cluster_nodes: &BTreeMap::new(),
         joined: &BTreeMap::new(),
         keepers: &[],
         wall: state.header().now,

@@ -10,7 +10,6 @@ use cfgserver_model::{
     Address, BalanceMetric, MigrationOptions, MigrationRate, RedisCluster, RedisClusterName, is_default,
 };
 use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
-use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
 use cfgserver_state::sentinel::errors;
 
 use super::author::next_reason;
@@ -19,7 +18,7 @@ use super::replica::address;
 use super::{Effect, Session};
 use crate::view::View;
 
-/// `PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|
+/// `PROMOTE <ip:port> [FORCE]|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|
 /// RESHARD <name> [BY MEMORY|LOAD] [RATE <size>] [KEY-BY-KEY]|ABANDON <ip:port>|FORGET <ip:port>|<name>|RELEASE <ip:port> [REASON <text>] [CHECK]`
 pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     require_trusted_client(session)?;
@@ -56,6 +55,7 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
                     _ => return Err(shape()),
                 };
             }
+            (b"force", ClusterAction::Promote(replica)) => action = ClusterAction::ForcePromote(*replica),
             (b"key-by-key", ClusterAction::Reshard(_)) => migration.key_by_key = true,
             (b"rate", ClusterAction::Reshard(_)) => {
                 let rate = String::from_utf8_lossy(words.next().ok_or_else(shape)?).parse::<MigrationRate>();
@@ -69,16 +69,6 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
     }
     if let (ClusterAction::Reshard(by), false) = (&action, is_default(&migration)) {
         action = ClusterAction::ReshardWith(*by, migration);
-    }
-    let is_new = matches!(
-        action,
-        ClusterAction::ReshardWith(..)
-            | ClusterAction::Abandon(_)
-            | ClusterAction::Forget(_)
-            | ClusterAction::Release(_)
-    );
-    if is_new && view.state.header().level < CLUSTER_REPAIRS_LEVEL {
-        return Err(errors::refused(format_args!("this needs version 0.5.0 on all nodes")));
     }
     let request = ClusterRequest {
         name,

@@ -140,7 +140,10 @@ fn reshape(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) -> Option<(Slot
     draft.plan.changes.push(FleetPlanLine::ReshapeRedisCluster {
         name: name.clone(),
         shards_before: present,
-        shards: shape.shards.map_or(present, usize::from),
+        shards: shape
+            .shards
+            .filter(|_| !seen.options.keeps_shards)
+            .map_or(present, usize::from),
         lines: planned.lines.clone(),
     });
     Some((
@@ -321,12 +324,13 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
         spares: wanted.spares.len(),
         mode: config(draft.request, &wanted).mode,
     });
+    let begins = reshape(draft, seen);
     let applied = AppliedRedisCluster {
         on,
         config: Some(wanted),
         nodes: Some(found.nodes.clone()),
-        begins: reshape(draft, seen),
-        options: seen.options,
+        options: begins.as_ref().map(|_| seen.options).unwrap_or_default(),
+        begins,
     };
     draft.change.redis_clusters.insert(name.clone(), applied);
 }
@@ -336,8 +340,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
     let is_another = !found.is_empty() && !found.keys().any(|id| known.nodes.contains_key(id));
     // Most nodes may have been replaced since a backup, or while cfgserver did not run.
     let is_outdated = !found.is_empty() && !known.is_known_by(|id| found.contains_key(id));
-    let is_named_anew = known.is_unconfirmed() && known.config.seeds != wanted.seeds;
-    if is_outdated && (draft.request.overwrite || is_named_anew) && known.work.slots.is_none()
+    if is_outdated && (draft.request.overwrite || known.is_unconfirmed()) && known.work.slots.is_none()
         || is_another && draft.request.overwrite
     {
         return new(draft, wanted, seen, known.changed);
@@ -378,12 +381,13 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
         values,
     });
     draft.plan.changes.extend(line);
+    let begins = reshape(draft, seen);
     let applied = AppliedRedisCluster {
         on: known.changed,
         config: Some(wanted),
         nodes: None,
-        begins: reshape(draft, seen),
-        options: seen.options,
+        options: begins.as_ref().map(|_| seen.options).unwrap_or_default(),
+        begins,
     };
     draft.change.redis_clusters.insert(name.clone(), applied);
 }

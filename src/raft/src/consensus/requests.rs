@@ -11,9 +11,9 @@ use RequestTimeoutClass::{Long, Normal};
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_leader::messages::{AdminRequest, Write};
 use cfgserver_leader::planned_work::PlannedRequest;
-use cfgserver_model::{GroupName, RequestedBy, Revision, settings};
+use cfgserver_model::{GroupName, RedisClusterConfig, RequestedBy, Revision, settings};
 use cfgserver_relay::JoinedAction;
-use cfgserver_state::Command;
+use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, Command};
 
 use super::leader_api::{LeaderApi, WriteFuture};
 use crate::peers::LinkPurpose;
@@ -137,7 +137,9 @@ impl<'a> RequestRow<'a> {
             }
             Write::Fleet(request) => {
                 let handler = service(|leader, by| leader.fleet(request.as_ref().clone(), by));
-                row(3, Long, Admin, LowDiskPolicy::refused_if(request.apply), handler)
+                let is_basic = request.fleet.redis_clusters.values().all(RedisClusterConfig::is_basic);
+                let level = if is_basic { 3 } else { CLUSTER_REPAIRS_LEVEL };
+                row(level, Long, Admin, LowDiskPolicy::refused_if(request.apply), handler)
             }
             Write::Planned(request) => {
                 let (level, changes) = match request.as_ref() {
@@ -146,7 +148,7 @@ impl<'a> RequestRow<'a> {
                     PlannedRequest::RegionTakeover(takeover) => (4, !takeover.check),
                     PlannedRequest::Drain(drain) => (3, !drain.check),
                     PlannedRequest::Members(_) => (3, true),
-                    PlannedRequest::RedisCluster(request) => (5, !request.check),
+                    PlannedRequest::RedisCluster(request) => (request.action.level(), !request.check),
                     PlannedRequest::Joined(request) => (5, request.action != JoinedAction::Show),
                     PlannedRequest::Missing(_) => (5, false),
                     PlannedRequest::Status => (3, false),

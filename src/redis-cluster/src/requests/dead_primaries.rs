@@ -1,4 +1,4 @@
-//! The requests that declare primaries dead: `takeover`, `promote` in a shard without a primary, and
+//! The requests that declare primaries dead: `takeover`, `promote --force`, and
 //! `abandon`. All of them can lose writes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub fn way_out(input: &ClusterInput<'_>, shard: ShardNumber) -> String {
     match best {
         Some(_) if !input.is_stuck(shard) => "no replica was elected yet".to_owned(),
         Some(replica) => format!(
-            "Redis elects no replica: start it, or force a failover: cfgserver redis-cluster promote {}",
+            "Redis elects no replica: start it, or: cfgserver redis-cluster promote {} --force",
             replica.address
         ),
         None => format!(
@@ -112,7 +112,7 @@ impl ClusterPreflight<'_> {
         if let Some((_, node)) = picture.replicas(shard).find(|(_, node)| may_have_data(node)) {
             let replica = node.address;
             return self.refuse([format!(
-                "{replica} may have the data of shard {shard}: cfgserver redis-cluster promote {replica}"
+                "{replica} may have the data of shard {shard}: cfgserver redis-cluster promote {replica} --force"
             )]);
         }
         let others = picture.primaries().filter(|(.., node)| node.is_up());

@@ -7,7 +7,9 @@ use cfgserver_model::{
     SlotBatch, SlotMove, SlotRoute, SlotWork, Slots, Timestamp,
 };
 
-use super::{format_blocker, free_memory, memory_blocker, primary_for};
+use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
+
+use super::{eviction_blocker, format_blocker, free_memory, memory_blocker, primary_for};
 use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 
 /// Maximum number of attempts per batch.
@@ -93,6 +95,9 @@ pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMov
         is_atomic: allows_atomic && giver.atomic_migration_protocol_with(taker).is_some(),
         at: input.times.log,
         source: Some(giver.run_id.clone()),
+        evicted_keys: half_free
+            .map(|_| taker.evicted_keys)
+            .filter(|_| input.state.header().level >= CLUSTER_REPAIRS_LEVEL),
         ..SlotBatch::default()
     }))
 }
@@ -133,7 +138,9 @@ fn pause(input: &ClusterInput<'_>, batch: &SlotBatch) -> Option<ClusterDecision>
 fn move_keys(input: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
     let picture = input.snapshot;
     let [from, to] = batch.route.as_ref().map_or([None; 2], |route| ends_of(picture, route));
-    if let Some(why) = input.missing_primary() {
+    // A lost shard has no keys of slots that were checked for strays, and must not keep them open.
+    let is_apart = |shard| batch.route.is_some() && [from, to].iter().flatten().all(|end| end.shard != Some(shard));
+    if let Some(why) = input.missing_primary_except(|shard| is_apart(shard) && input.is_stuck(shard)) {
         return hold_writes(input, batch, from).unwrap_or(ClusterDecision::Blocked(why));
     }
     if let Some(to) = to.filter(|to| !to.is_up() && !is_known_empty(picture, batch)) {
@@ -234,8 +241,13 @@ fn watch_migration(
     let unrest = input.instability();
     let [from, to] = ends_of(picture, route);
     if let Some((node, its, one)) = listed.iter().find(|(.., one)| one.is_running && one.is_initiator) {
-        let full =
-            to.and_then(|to| memory_blocker(to.address, to.info().filter(|info| info.memory.evicts)?, RESERVE_BYTES));
+        let full = to.and_then(|to| {
+            let info = to.info().filter(|info| info.memory.evicts)?;
+            let evicts = batch
+                .evicted_keys
+                .and_then(|before| eviction_blocker(to.address, before, info));
+            evicts.or_else(|| memory_blocker(to.address, info, RESERVE_BYTES))
+        });
         if let Some(why) = full.filter(|_| slots.ends.is_none()) {
             return ClusterDecision::record(input.work_with(|slots| slots.fail(why)));
         }

@@ -178,7 +178,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork, slots
         return;
     }
     for node in std::mem::take(&mut plan.joining) {
-        if is_late(&node) || !has_shard(&node) && input.has_met(&node.id, node.address) {
+        if (is_late(&node) || !has_shard(&node)) && input.has_met(&node.id, node.address) {
             retire(work, &node.id, node.address);
         }
     }

@@ -170,10 +170,21 @@ impl<'a> SpareSelection<'a> {
 pub(super) fn named_to_leave(input: &ClusterInput<'_>) -> Result<Vec<ShardNumber>, String> {
     let (cluster, mut shards) = (input.cluster, Vec::new());
     for address in &cluster.config.remove_first {
-        match input.snapshot.node_at(*address) {
-            Some((_, node)) => shards.extend(node.shard),
-            None if cluster.extra_watched_addresses().any(|former| former == *address) => {}
-            None => return Err(format!("{address} in remove-first is no node of {}", cluster.name)),
+        let node = input.snapshot.node_at(*address);
+        let is_leaving = |id| {
+            cluster
+                .work
+                .slots
+                .iter()
+                .any(|slots| slots.plan.leaving.contains_key(id))
+        };
+        let has_left = cluster.work.freed.contains(address)
+            || cluster.work.retired.iter().any(|(_, retired)| retired == address)
+            || node.is_some_and(|(id, _)| is_leaving(id));
+        match node.and_then(|(_, node)| node.shard) {
+            Some(shard) => shards.push(shard),
+            None if has_left => {}
+            None => return Err(format!("{address} in remove-first is in no shard of {}", cluster.name)),
         }
     }
     Ok(shards)

@@ -343,6 +343,13 @@ impl<'a> SlotPlanner<'a> {
         }
         self.collect_moves(&before, &owners.of_slot);
         self.describe_big_keys(is_atomic);
+        let (picture, moves) = (self.input.snapshot, &self.planned.plan.moves);
+        let targets = BTreeSet::from_iter(moves.iter().filter_map(|one| picture.nodes.get(&one.route.to)?.shard));
+        let replicas = targets.into_iter().flat_map(|shard| picture.replicas(shard));
+        for (_, node) in replicas.filter(|(_, node)| node.last.is_none()) {
+            let risk = "is down, and its release is unknown. If it is older, it may drop these keys when it returns";
+            self.say("mind", format!("{} {risk}", node.address));
+        }
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use cfgserver_model::{
 
 use super::level::{AIM_PERCENT, SlotOwners};
 use super::{NodeSlotView, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, next_slot_step, plan_slots};
-use crate::testing::{ClusterTestCase, MockCluster, at, check};
+use crate::testing::{ClusterTestCase, MockCluster, at, check, id};
 use crate::{ClusterDecision, next_step};
 
 /// Nodes 0, 1 and 2 in a word each: the owner that it names, `<` if it imports, `>N` if it migrates, `h` if it hides keys, and a `k` for each key.
@@ -179,7 +179,7 @@ const PLANS: &[ClusterTestCase] = &[
     ("key by key on request", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.configure(|config| config.migration.key_by_key = true) }, "..s, key by key;.."),
     ("a rate", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.configure(|config| config.migration.rate = "100kb/s".parse().ok()) }, "..about 58 s at 100kb/s, key by key;.."),
     ("the named shard leaves", |b| { shape(b, 2, 1); b.configure(|config| config.remove_first = vec![at(4)]) }, "leaving   h1:7001, h2:7004:.."),
-    ("a mistyped one", |b| { shape(b, 2, 1); b.configure(|config| config.remove_first = vec!["10.1.0.1:1".parse().unwrap()]) }, "refused: h1:1 in remove-first is no node of carts"),
+    ("a mistyped one", |b| { shape(b, 2, 1); b.configure(|config| config.remove_first = vec![at(7)]) }, "refused: h3:7007 in remove-first is in no shard of carts"),
     ("only replicas change", |b| { shape(b, 2, 0); keeping(b, true) }, "leaving   h2:7004, h3:7005, h1:7006: emptied, and spares afterwards"),
     ("only shards change", |b| { shape(b, 2, 0); keeping(b, false) }, "leaving   h2:7002, h3:7005: emptied.."),
     ("the second replica leaves", second_replica, "leaving   h4:7008:.."),
@@ -350,6 +350,9 @@ const STEPS: &[ClusterTestCase] = &[
     ("Redis would try for ever", |b| importing(b, true), "record; 2 CLUSTER MIGRATION CANCEL ALL"),
     ("three tries have failed", fail_thrice, "record: the resharding by memory was given up: .. in 3 tries: buffer is full. ..masteruser..--key-by-key.."),
     ("the target is about to evict", |b| { importing(b, false); evicting(b, 2, 1_100_000); step(b); }, "record; 2 CLUSTER MIGRATION CANCEL ALL"),
+    ("it has evicted since the batch began", |b| { evicting(b, 2, 1 << 30); importing(b, false); b.info(2).evicted_keys = 1; step(b); }, "record; 2 CLUSTER MIGRATION CANCEL ALL"),
+    ("a third shard is lost while slots are open", |b| { work(b, 2); let plan = b.cluster().work.slots.clone().unwrap().batch.unwrap(); assert_eq!(plan.route.unwrap().to, id(2)); b.kill(3); b.kill(6); step(b); }, "keys"),
+    ("the primary of a leaving replica dies", |b| { shape(b, 3, 0); work(b, 2); b.kill(1); step(b); }, "record; 5 CLUSTER RESET HARD"),
     ("it has room", |b| { importing(b, false); evicting(b, 2, 1 << 30) }, "wait: slots .. are copied"),
     ("slots that have arrived are verified", arrive, "verify"),
     ("a replica was downgraded since the plan", |b| { work(b, 1); b.info(5).release = ServerRelease::redis("6.2.6"); step(b); }, "record: .. was given up: h3:7005, a replica of.."),

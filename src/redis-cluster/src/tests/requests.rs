@@ -81,9 +81,7 @@ const PROMOTE_4: &[ClusterTestCase] = &[
     ("too soon", |b| { b.promote(4, 1); b.promote(1, 4) }, "ok: ..the move waits until 01:00:08 UTC.."),
     ("no node", |b| b.forget(4), "refused: h2:7004 is in no shard of carts"),
     ("other work", |b| _ = ask(b, &ClusterAction::Promote(at(5))), "refused: other work is under way in carts.."),
-    ("its primary is dead", unelected, "ok: shard 1: h1:7001 is silent for 4 s; ..h2:7004 is promoted by CLUSTER FAILOVER FORCE.."),
-    ("and it is empty", |b| { unelected(b); b.info(4).keys = 0 }, "refused: ..cfgserver redis-cluster abandon h1:7001"),
-    ("most primaries are dead", lose_majority, "refused: most primaries are dead: cfgserver redis-cluster takeover carts"),
+    ("its primary is dead", unelected, "refused: the primary of shard 1 is down: ..cfgserver redis-cluster promote h2:7004 --force"),
     ("a newer release", |b| b.info(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not follow.."),
     ("all reasons at once", |b| { b.switch(PlannedWorkMode::Paused); b.kill(2); b.info(4).loading = true },
         "refused: planned work is paused..; h2:7002, the primary of shard 2, does not answer; h2:7004 is not in sync.."),
@@ -160,7 +158,7 @@ fn only_a_shard_without_any_copy_is_abandoned() {
     let cases: &[ClusterTestCase] = &[
         ("both nodes are dead", lose_shard, "ok: ..ALL KEYS of its 5000 slots are given up..h2:7002 serves them empty.."),
         ("it runs", |_| {}, "refused: h1:7001 is no dead primary"),
-        ("a replica has the data", unelected, "refused: ..cfgserver redis-cluster promote h2:7004"),
+        ("a replica has the data", unelected, "refused: ..cfgserver redis-cluster promote h2:7004 --force"),
         ("a replica cannot be read", |b| { unelected(b); b.refuse(4) }, "refused: h2:7004 may have the data.."),
         ("only cfgserver misses it", |b| { lose_shard(b); b.revive(1); b.cut(1) }, "refused: ..it may live"),
     ];
@@ -174,11 +172,12 @@ fn only_nodes_without_needed_data_are_forgotten() {
         ("dead before the import", dead_before_import, "ok: h1:7001, in no shard, is forgotten.."),
         ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: h1:7001, a replica of shard 1, is forgotten.."),
         ("it runs", |_| {}, "refused: h1:7001 runs, and has a shard or keys.."),
-        ("it has slots", lose_shard, "refused: h1:7001 has the slots of shard 1.."),
+        ("it has slots", lose_shard, "refused: h1:7001 may have the last copy of shard 1.."),
     ];
     check(cases, |bench| ask(bench, &ClusterAction::Forget(Some(at(1)))));
     let cases: &[ClusterTestCase] = &[
         ("none", |_| {}, "nothing: carts has no such node to forget"),
+        ("the replica of a lost shard", lose_shard, "nothing: ..h2:7004 may have the last copy of shard 1.."),
         ("without an address", |b| { b.wipe(4); b.set_record([1]) }, "ok: node #4, which has no address, is forgotten"),
     ];
     check(cases, |bench| ask(bench, &ClusterAction::Forget(None)));
@@ -197,4 +196,16 @@ fn a_spare_is_released_where_it_is_recorded() {
         ("it joins", |b| { freed(b); b.claim("carts", 7); }, "refused: ..is becoming one"),
     ];
     check(cases, |bench| ask(bench, &ClusterAction::Release(at(7))));
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_forced_promotion_needs_a_replica_with_data_and_a_majority() {
+    let cases: &[ClusterTestCase] = &[
+        ("its primary runs", |_| {}, "ok: ..no write is lost"),
+        ("its primary is dead", unelected, "ok: shard 1: h1:7001 is silent for 4 s; ..h2:7004 is promoted by CLUSTER FAILOVER FORCE.."),
+        ("and it is empty", |b| { unelected(b); b.info(4).keys = 0 }, "refused: ..cfgserver redis-cluster abandon h1:7001"),
+        ("most primaries are dead", lose_majority, "refused: most primaries are dead: cfgserver redis-cluster takeover carts"),
+    ];
+    check(cases, |bench| ask(bench, &ClusterAction::ForcePromote(at(4))));
 }

@@ -237,7 +237,7 @@ const RECOVERIES: &[ClusterTestCase] = &[
     ("the primaries are back", |b| { given_up(b); b.revive(1); b.revive(2) }, "record []"),
     ("neighbours reach one again", |b| { given_up(b); b.revive(2); b.cut(2) }, "wait: shard 2: other nodes still reach its primary"),
     ("the word of the operator expires", |b| { given_up(b); b.advance(120_000) }, "record []"),
-    ("a replica that Redis does not elect", |b| { unelected(b); wish(b, 4) }, "record [moving recovery wishes]; 4 CLUSTER FAILOVER FORCE"),
+    ("a replica that Redis does not elect", |b| { unelected(b); ask(b, &ClusterAction::ForcePromote(at(4))); }, "record [moving recovery wishes]; 4 CLUSTER FAILOVER FORCE"),
     ("by a takeover too", |b| { unelected(b); ask(b, &ClusterAction::Takeover { at: BTreeSet::new() }); }, "..; 4 CLUSTER FAILOVER FORCE"),
     ("a shard is abandoned", abandoned, "2 CLUSTER ADDSLOTS 0 1 2 .."),
     ("and its nodes are forgotten", |b| { abandoned(b); b.update_all_views(2, |line| line.slots = slots(0, 9_999)); b.update_all_views(1, |line| line.slots = Slots::default()); steps(b, 1) }, "2 CLUSTER FORGET #1;.."),

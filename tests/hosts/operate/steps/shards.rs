@@ -304,7 +304,9 @@ pub(super) fn lose_shard(run: &mut Run) {
     let mut said = String::new();
     let promoted = within(if run.is_alone() { DONE } else { DONE / 6 }, || {
         last(1_000);
-        let done = run.fleet.command(&["redis-cluster", "promote", &address, "--yes"]);
+        let done = run
+            .fleet
+            .command(&["redis-cluster", "promote", &address, "--force", "--yes"]);
         said = done.said();
         (done.code == 0).then_some(())
     });

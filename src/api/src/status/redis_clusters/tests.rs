@@ -46,7 +46,7 @@ const FINDINGS: &[ClusterTestCase] = &[
         "!cluster-node-down node h2:7004 ..h3:7007 replaces it in 50.. | !cluster-one-copy shard 1 has one copy: h2:7004 is down"),
     ("a dead primary", |b| b.kill(1), "!cluster-primary-down shard 1 ..no replica was elected yet"),
     ("without a replica", |b| { b.forget(4); b.kill(1) }, "!cluster-primary-down shard 1 ..it is not replaced: start it, or give up its keys: cfgserver redis-cluster abandon h1:7001"),
-    ("no election", |b| { b.kill(1); b.advance(16_000) }, "!cluster-primary-down shard 1 ..cfgserver redis-cluster promote h2:7004"),
+    ("no election", |b| { b.kill(1); b.advance(16_000) }, "!cluster-primary-down shard 1 ..cfgserver redis-cluster promote h2:7004 --force"),
     ("a replacement that waits", |b| { b.kill(4); b.advance(60_000); b.kill(2) }, "..h2:7004 ..it is not replaced: h2:7002, the primary of shard 2, does not answer.."),
     ("a dead node without a shard", |b| { b.meet(8); b.poll(); b.kill(8) }, "!cluster-node-down node h4:7008 ..cfgserver redis-cluster forget h4:7008"),
     ("a failed snapshot", |b| b.answers(2).write_refusals = vec![cfgserver_model::WriteRefusal::Snapshot], "!cluster-refuses-writes shard 2 refuses writes at h2:7002: MISCONF.."),

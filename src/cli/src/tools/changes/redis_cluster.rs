@@ -29,6 +29,7 @@ const RESULT_TIMEOUT_MS: DurationMs = 3_000;
 pub const REDIS_CLUSTER_HELP: &str = "\
 Examples:
   cfgserver redis-cluster promote 10.2.0.4:7001                      # this replica becomes the primary; no write is lost
+  cfgserver redis-cluster promote 10.2.0.4:7001 --force              # its primary is dead, and Redis does not elect it
   cfgserver redis-cluster replace 10.2.0.4:7001 --by 10.2.0.9:7001   # a spare takes the place of a node, dead or alive
   cfgserver redis-cluster takeover carts                             # most primaries are dead
   cfgserver redis-cluster takeover carts --at 10.4.0.1:7001,...      # all nodes have new addresses
@@ -65,6 +66,9 @@ pub struct PromoteOptions {
     /// The replica
     #[arg(value_name = "HOST:PORT")]
     replica: Address,
+    /// Also if its primary is dead. Writes that only that primary had are lost
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     asking: ClusterOperationFlags,
 }
@@ -162,7 +166,10 @@ pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &ClusterCli
     let replica = options.replica.to_string();
     let is_it = |row: &ClusterNodeRow| row.address == replica && row.is_primary;
     let work = ClusterOperation {
-        args: vec!["PROMOTE", &replica],
+        args: ["PROMOTE", &replica]
+            .into_iter()
+            .chain(options.force.then_some("FORCE"))
+            .collect(),
         asking: &options.asking,
         // A switchover is not confirmed, as with `cfgserver failover`.
         confirm: &|plan| {

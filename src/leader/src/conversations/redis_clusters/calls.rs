@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_failover::detection::with_rename_hint;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, InstanceInfo, Term};
+use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, InstanceInfo, Instant, Term};
 
+use super::slot_verify::Verification;
 use crate::conversations::standing::open_beside;
 use crate::conversations::visits::read_info;
 use crate::conversations::{
@@ -33,18 +34,23 @@ pub(super) enum SlotJobError {
     TurnBack(String),
 }
 
-/// Open query and order connections, reused between calls.
+/// What outlives a slot job: open query and order connections, and the progress of steps that take several jobs.
 #[derive(Default)]
 pub(super) struct SlotConnectionCache {
     questions: Mutex<BTreeMap<Address, Box<dyn QueryConnection>>>,
     orders: Mutex<BTreeMap<(Address, Term), Box<dyn InstanceConnection>>>,
-    /// When the next keys may be sent under a rate limit, in microseconds. It outlives a job, as the connections do.
-    next_keys_us: Mutex<u64>,
+    /// The bytes that were sent ahead of a rate limit, as of that time.
+    sent_ahead: Mutex<(i64, Instant)>,
+    verification: Mutex<Verification>,
 }
 
 impl SlotConnectionCache {
-    pub(super) fn next_keys_us(&self) -> MutexGuard<'_, u64> {
-        locked(&self.next_keys_us)
+    pub(super) fn sent_ahead(&self) -> MutexGuard<'_, (i64, Instant)> {
+        locked(&self.sent_ahead)
+    }
+
+    pub(super) fn verification(&self) -> MutexGuard<'_, Verification> {
+        locked(&self.verification)
     }
 }
 

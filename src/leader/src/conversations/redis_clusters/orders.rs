@@ -61,8 +61,8 @@ impl StepOrders<'_> {
         Some(format!("{} {why}", order.address))
     }
 
-    /// Sends all orders concurrently. Returns the first failure as a human-readable message.
-    pub(super) async fn send_all(&self, orders: &[ClusterOrder]) -> Result<(), String> {
+    /// Sends all orders concurrently. Returns each address with its failure, if any, as a human-readable message.
+    pub(super) async fn send_all(&self, orders: &[ClusterOrder]) -> Vec<(Address, Option<String>)> {
         let given = orders.iter().map(|order| async move {
             let (name, address, what) = (&self.cluster.name, order.address, &order.kind);
             let done = self.give_one(order).await;
@@ -70,10 +70,9 @@ impl StepOrders<'_> {
                 Ok(()) => info!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, "order given"),
                 Err(error) => warn!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, error, "order failed"),
             }
-            done.map_err(|error| format!("{what} at {address} failed: {error}"))
+            (address, done.err().map(|error| format!("{what} at {address} failed: {error}")))
         });
-        let given: Vec<Result<(), String>> = all(given).await;
-        given.into_iter().collect()
+        all(given).await
     }
 
     async fn give_one(&self, order: &ClusterOrder) -> Result<(), String> {

@@ -60,7 +60,7 @@ impl SlotRun<'_> {
             return self.commit(|work| work.batch = Some(batch)).await;
         }
         let bytes = self.listed.values().flatten().map(|(_, bytes)| bytes).sum();
-        self.reserve(to, bytes).await?;
+        self.reserve((from, to), bytes).await?;
         self.room.clear();
         self.try_out(from, to).await?;
         self.commit(|work| work.batch = Some(batch)).await?;
@@ -150,10 +150,13 @@ impl SlotRun<'_> {
     }
 
     /// Checks that a target can take so many more bytes without evicting keys. Its memory is read
-    /// again before half of what was free is used.
-    async fn reserve(&mut self, to: usize, bytes: u64) -> Result<(), SlotJobError> {
-        let (address, known) = self.primaries.nodes[to];
-        if known.instance_info.memory.limit == 0 || self.batch().turns_back {
+    /// again before half of what was free is used. Open slots go on if the source could not load
+    /// their keys again: there was room for them when they were opened.
+    async fn reserve(&mut self, (from, to): (usize, usize), bytes: u64) -> Result<(), SlotJobError> {
+        let (batch, [source, (address, known)]) = (self.batch(), [from, to].map(|place| self.primaries.nodes[place]));
+        let is_one_way =
+            || !batch.slots.is_empty() && format_blocker(self.picture, (address, known), source, []).is_some();
+        if known.instance_info.memory.limit == 0 || batch.turns_back || is_one_way() {
             return Ok(());
         }
         if let Some(left) = self.room.get(&to).and_then(|room| room.checked_sub(bytes)) {
@@ -161,7 +164,11 @@ impl SlotRun<'_> {
             return Ok(());
         }
         let info = self.calls.info(address).await?;
-        let evicts = eviction_blocker(address, known.instance_info.evicted_keys, &info);
+        let evicts = eviction_blocker(
+            address,
+            batch.evicted_keys.unwrap_or(known.instance_info.evicted_keys),
+            &info,
+        );
         if let Some(why) = evicts.or_else(|| memory_blocker(address, &info, bytes.max(BYTES_AT_ONCE / 4))) {
             return Err(SlotJobError::TurnBack(why));
         }
@@ -173,17 +180,19 @@ impl SlotRun<'_> {
     /// Waits until the rate limit allows so many bytes. Returns `false` if that takes longer than a job may.
     async fn pace(&self, bytes: u64) -> bool {
         let Some(rate) = self.rate() else { return true };
-        let now_us = self.calls.context.now().0.saturating_mul(1_000);
+        let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let (now, (ahead, at)) = (self.calls.context.now(), *self.calls.kept.sent_ahead());
         // Time spent on other steps is made up for, but no more than one portion's worth.
-        let due_us = (*self.calls.kept.next_keys_us()).max(now_us.saturating_sub(PORTION_MS * 1_000));
-        let wait_ms = due_us.saturating_sub(now_us) / 1_000;
+        let ahead = ahead
+            .saturating_sub(signed(self.bytes_in(now.since(at))))
+            .max(-signed(self.bytes_in(PORTION_MS)));
+        let wait_ms = rate.ms_for(u64::try_from(ahead).unwrap_or(0));
+        let is_due = wait_ms <= JOB_MS;
+        *self.calls.kept.sent_ahead() = (ahead.saturating_add(if is_due { signed(bytes) } else { 0 }), now);
         if wait_ms > 0 {
             self.calls.sleep(wait_ms.min(JOB_MS)).await;
         }
-        if wait_ms <= JOB_MS {
-            *self.calls.kept.next_keys_us() = due_us + rate.ms_for(bytes.saturating_mul(1_000));
-        }
-        wait_ms <= JOB_MS
+        is_due
     }
 
     /// Finds slots with stray keys on a node other than the owner. A move would expose or delete
@@ -304,7 +313,7 @@ impl SlotRun<'_> {
                 if !self.pace(bytes).await {
                     return Ok(());
                 }
-                self.reserve(to, bytes).await?;
+                self.reserve((from, to), bytes).await?;
                 // The marks on both nodes guard a key, not the age of the answers.
                 self.asked_at = self.calls.context.now();
                 match self.migrate(route, "", &some).await? {

@@ -323,16 +323,19 @@ impl<'a> SlotRun<'a> {
                 .map(|(slot, _)| *slot),
         );
         let (batch, name) = (self.batch(), self.cluster.name.clone());
-        let fault = match arrived.is_empty() {
-            true => None,
-            false => self.verify(&arrived).await?,
-        };
+        let mut owners = BTreeMap::<usize, Vec<u16>>::new();
+        for (slot, step) in steps {
+            if let SlotStep::Closed(owner) = step {
+                owners.entry(*owner).or_default().push(*slot);
+            }
+        }
+        let owners = owners.into_iter().map(|(owner, slots)| (owner, Slots::of(slots)));
+        let fault = self.verify(&owners.collect()).await?;
         info!(target: "cfgserver::control", redis_cluster = %name, %slots, arrived = arrived.count(), "slots are closed");
         let open = Slots::of(self.stuck.keys().copied());
         let stuck = self.stuck.pop_first();
         self.commit(|work| {
             work.finish(slots, &arrived);
-            fault.into_iter().for_each(|why| work.fail(why));
             // `close` has succeeded wherever its slots are closed.
             if batch.route.is_none() && batch.turns_back && work.batch.is_none() {
                 work.ends
@@ -345,6 +348,7 @@ impl<'a> SlotRun<'a> {
                     name = shell::operand(name)
                 ));
             }
+            fault.into_iter().for_each(|why| work.fail_also(why));
         })
         .await
     }

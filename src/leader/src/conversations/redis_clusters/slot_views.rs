@@ -104,10 +104,17 @@ impl<'a> Primaries<'a> {
         };
         let why = || replies.iter().find_map(refusal).unwrap_or("its reply cannot be read");
         let (epoch, view) = read().ok_or_else(|| refused(address, "CLUSTER", why()))?;
-        // An owner that was not asked may have keys.
-        let has_stranger = view
-            .lines()
-            .any(|(id, line)| !line.slots.is_empty() && self.place(id).is_none() && self.place_for(id).is_none());
+        // An owner that was not asked may have keys. Whether a dead one of other slots matters is decided before the job.
+        let is_lost = |id, owned: &Slots| {
+            let is_down = self.picture.nodes.get(id).is_some_and(|node| node.down_ms().is_some());
+            is_down && owned.intersection(slots).is_empty()
+        };
+        let has_stranger = view.lines().any(|(id, line)| {
+            !line.slots.is_empty()
+                && self.place(id).is_none()
+                && self.place_for(id).is_none()
+                && !is_lost(id, &line.slots)
+        });
         match view.id == known.view.id && view.own.primary.is_none() && !has_stranger {
             true => Ok((counts, epoch, view)),
             false => Err(SlotJobError::Later(format!("{address} has seen a change of roles"))),

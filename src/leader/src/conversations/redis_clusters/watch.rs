@@ -285,7 +285,12 @@ impl ClusterWatch {
             return Ok(());
         }
         if fault.is_none() {
-            fault = orders.send_all(&step.orders).await.err();
+            for (address, failed) in orders.send_all(&step.orders).await {
+                self.questions
+                    .sightings
+                    .note_order(cluster, address, failed.as_deref(), context.now());
+                fault = fault.or(failed);
+            }
             self.ordered = orders
                 .cluster
                 .work

@@ -145,6 +145,7 @@ fn slot_work() -> SlotWork {
             keep: Some(v4(1)),
             turns_back: true,
             holds_writes: true,
+            evicted_keys: None,
         }),
         moved: Slots::of([6]),
         moved_bytes: 300,
@@ -181,7 +182,8 @@ fn with_repairs() -> (RedisClusterConfig, ClusterWork) {
     let mut work = work();
     (work.forgotten, work.losses) = (BTreeSet::from([id("7")]), BTreeMap::from([(1, loss)]));
     work.recovery.as_mut().unwrap().heir = Some(id("2"));
-    work.slots.as_mut().unwrap().options = options;
+    let slots = work.slots.as_mut().unwrap();
+    (slots.options, slots.batch.as_mut().unwrap().evicted_keys) = (options, Some(7));
     work.halted.as_mut().unwrap().options = options;
     (config, work)
 }
