@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, FailureFlag, Instant, NodeId,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, FailureFlag, InstanceInfo, Instant, NodeId,
     ObservedClusterNode, PromotionKind, RedisClusterRecovery, RedisClusterSnapshot, Role, ShardNumber,
 };
 
@@ -66,11 +66,19 @@ pub(super) fn followers(
     replicas.filter(move |(_, answers)| answers.view.own.primary.as_ref() == primary)
 }
 
-/// Whether a replica has its dead primary's data. One that never synced does not.
+/// Whether the offsets of two instances can be compared.
+pub(super) fn is_same_stream(replica: &InstanceInfo, primary: &InstanceInfo) -> bool {
+    let lineages = replica.lineage.as_ref().zip(primary.lineage.as_ref());
+    lineages.is_none_or(|(own, its)| own.replid == its.replid)
+}
+
+/// Whether a replica has its dead primary's data. One that never synced does not, nor one that has
+/// copied an empty instance at the primary's address.
 pub(super) fn has_data(picture: &RedisClusterSnapshot, shard: ShardNumber, replica: &ClusterNodeReport) -> bool {
     let last = picture.primary(shard).and_then(|(_, primary)| primary.last.as_ref());
     let info = &replica.instance_info;
-    let was_connected = info.primary_link_down_ms.is_some();
+    let was_connected =
+        info.primary_link_down_ms.is_some() && last.is_none_or(|last| is_same_stream(info, &last.instance_info));
     !info.loading && (info.keys > 0 || was_connected || last.is_some_and(|last| last.instance_info.keys == 0))
 }
 

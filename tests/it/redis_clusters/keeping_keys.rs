@@ -92,6 +92,17 @@ fn hashes_with_one_large_field_are_measured_whole() {
 }
 
 #[test]
+fn hashes_with_more_fields_than_are_sampled_are_measured_whole() {
+    let Some(lab) = Lab::open() else { return };
+    let shards = Shards::start(&lab, debians(), &WITHOUT_REPLICAS[..1], &[]);
+    let script = "for field = 1, 3000 do redis.call('HSET', 'page', field, 1) end \
+                  return redis.call('HSET', 'page', 'body', string.rep('v', 1000000))";
+    shards.servers[0].call(&["EVAL", script, "0"]);
+    let node = watcher(&lab, &shards, "replicas = 0\n");
+    expect(&node, &reshard_with(&["--check"]), 0, "fullest shard 1.");
+}
+
+#[test]
 fn a_migration_keeps_its_rate_and_stops_before_the_target_evicts() {
     let Some(lab) = Lab::open() else { return };
     let shards = Shards::start(

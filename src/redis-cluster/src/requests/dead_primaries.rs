@@ -249,7 +249,7 @@ impl ClusterPreflight<'_> {
         }
         let no_replica = best.is_none().then(|| {
             format!(
-                ": no replica has its data, {} stay unserved",
+                ": no replica has its data, {} are unserved",
                 count(primary.slots.count(), "slot")
             )
         });
@@ -261,6 +261,11 @@ impl ClusterPreflight<'_> {
             let lag = match (replica.info(), &primary.last) {
                 (None, _) => "does not answer".to_owned(),
                 (Some(_), None) => "may lack any number of writes: this node never saw the primary".to_owned(),
+                (Some(info), Some(last)) if !recovery::is_same_stream(info, &last.instance_info) => format!(
+                    "has {} and another replication id; the primary had {}",
+                    count(info.keys, "key"),
+                    last.instance_info.keys
+                ),
                 (Some(info), Some(last)) => {
                     let behind = data_size(last.instance_info.primary_offset.saturating_sub(info.replica_offset));
                     format!(

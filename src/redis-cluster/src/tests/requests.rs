@@ -109,7 +109,7 @@ const TAKEOVER: &[ClusterTestCase] = &[
         "ok: 2 of 3 primaries are dead..h2:7004 is ..behind..it takes over..node 3 of cfgserver..1 replica is promoted without a vote..Starting the dead nodes is better.."),
     ("not for long", kill_two, "refused: primaries count as dead after twice the cluster-node-timeout.."),
     ("neighbours reach one", |b| { lose_majority(b); b.revive(2); b.cut(2) }, "refused: ..have not given h2:7002 up: it may live"),
-    ("one has no replica", |b| { lose_majority(b); b.kill(4) }, "ok: ..no replica has its data..5000 slots stay unserved.."),
+    ("one has no replica", |b| { lose_majority(b); b.kill(4) }, "ok: ..no replica has its data..5000 slots are unserved.."),
     ("none has", |b| { lose_majority(b); b.kill(4); b.kill(5) }, "refused: too few of the dead primaries have a replica.."),
     ("replicas that are back empty",
         |b| { lose_majority(b); for node in [4, 5] { let info = b.info(node); (info.keys, info.primary_link_down_ms) = (0, None) } },
@@ -205,6 +205,7 @@ fn a_forced_promotion_needs_a_replica_with_data_and_a_majority() {
         ("its primary runs", |_| {}, "ok: ..no write is lost"),
         ("its primary is dead", unelected, "ok: shard 1: h1:7001 is silent for 4 s; ..h2:7004 is promoted by CLUSTER FAILOVER FORCE.."),
         ("and it is empty", |b| { unelected(b); b.info(4).keys = 0 }, "refused: ..cfgserver redis-cluster abandon h1:7001"),
+        ("it has copied an empty instance", |b| { unelected(b); let info = b.info(4); (info.keys, info.primary_link_down_ms) = (0, Some(0)); info.lineage.as_mut().unwrap().replid = "other".into() }, "refused: ..cfgserver redis-cluster abandon h1:7001"),
         ("most primaries are dead", lose_majority, "refused: most primaries are dead: cfgserver redis-cluster takeover carts"),
     ];
     check(cases, |bench| ask(bench, &ClusterAction::ForcePromote(at(4))));

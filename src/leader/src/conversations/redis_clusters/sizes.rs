@@ -1,6 +1,7 @@
 //! Measures slots: all of them for a plan, the keys of some before they move, and the largest and hottest for the status.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use cfgserver_failover::detection::{parse_slot_stats, reply_as_u64};
@@ -11,7 +12,7 @@ use cfgserver_model::{
 
 use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused};
 use super::key_counts::{SlotPart, count_keys, key_names};
-use crate::conversations::all;
+use crate::conversations::{Request, all};
 
 /// Maximum number of keys that a plan samples per shard; the next two constants are the limits per
 /// Redis Cluster and per slot. Unsampled keys count as the mean of their slot.
@@ -29,6 +30,11 @@ const LOAD_US_MIN: u64 = 20_000;
 /// Number of elements by which a collection is measured. With Redis's default of five, all hashes
 /// with the same fields have the same error in one process, and another one in the next.
 const SAMPLES: &str = "SAMPLES 1024";
+/// A plan measures keys of these sizes again, with all elements. Smaller ones have no more elements
+/// than were sampled, and larger ones would block the node.
+const EXACT_KEY_BYTES: RangeInclusive<u64> = 16 << 10..=8 << 20;
+/// Maximum size of those keys in one shard. Beyond it, scaling is exact enough.
+const EXACT_SHARD_BYTES: u64 = 256 << 20;
 /// Memory that `used_memory_dataset` includes beside keys, such as statistics.
 const DATASET_NOISE_BYTES: u64 = 4 << 20;
 /// Memory of a key that `MEMORY USAGE` includes, and `used_memory_dataset` does not.
@@ -131,6 +137,7 @@ async fn add_samples(
     let mut parts = Vec::from_iter(&counts);
     parts.sort_by_key(|(_, keys)| **keys);
     let (mut left, mut wanted, mut sampled) = (budget, Vec::new(), SlotSizes::new());
+    let mut exact_bytes = EXACT_SHARD_BYTES;
     for (place, (part, keys)) in parts.iter().enumerate() {
         let share = (left / (parts.len() - place) as u64).clamp(1, KEYS_OF_SLOT).min(**keys);
         left = left.saturating_sub(share);
@@ -138,7 +145,9 @@ async fn add_samples(
         let is_full =
             wanted.iter().map(|(_, share)| share).sum::<u64>() >= KEYS_OF_SLOT || wanted.len() >= STATS_AT_ONCE;
         if is_full || place + 1 == parts.len() {
-            for (part, keys) in sized_keys(calls, address, &std::mem::take(&mut wanted)).await? {
+            let mut sized = sized_keys(calls, address, &std::mem::take(&mut wanted)).await?;
+            measure_whole(calls, address, &mut sized, &mut exact_bytes).await?;
+            for (part, keys) in sized {
                 let (size, bytes) = (sampled.entry(part.0).or_default(), keys.iter().map(|(_, bytes)| *bytes));
                 size.keys += counts[&part];
                 size.largest_key = bytes.clone().fold(size.largest_key, u64::max);
@@ -154,6 +163,43 @@ async fn add_samples(
     Ok(())
 }
 
+/// Replaces the estimates of larger keys by their exact sizes, until `budget` bytes are measured.
+async fn measure_whole(
+    calls: SlotClient<'_>,
+    address: Address,
+    sized: &mut SizedKeys,
+    budget: &mut u64,
+) -> Result<(), SlotJobError> {
+    let keys = sized
+        .iter_mut()
+        .flat_map(|((_, database), keys)| keys.iter_mut().map(|key| (*database, key)));
+    let mut keys = Vec::from_iter(keys.filter(|(_, (_, bytes))| EXACT_KEY_BYTES.contains(bytes)));
+    keys.sort_by_key(|(database, _)| *database);
+    let mut rest = keys.as_mut_slice();
+    while let Some((database, _)) = rest.first().filter(|_| *budget > 0) {
+        // The node serves no client during one pipeline.
+        let (database, mut sum) = (*database, 0);
+        let fits = rest.iter().take_while(|(other, (_, bytes))| {
+            sum += bytes;
+            *other == database && sum <= *EXACT_KEY_BYTES.end()
+        });
+        let number = fits.count();
+        let (some, others) = rest.split_at_mut(number);
+        let requests = some.iter().map(|(_, (key, _))| memory_usage(key, "SAMPLES 0"));
+        let replies = calls.ask_in((address, database), requests.collect()).await?;
+        for ((_, (_, bytes)), reply) in some.iter_mut().zip(&replies) {
+            *budget = budget.saturating_sub(*bytes);
+            *bytes = reply_as_u64(reply).unwrap_or(*bytes);
+        }
+        rest = others;
+    }
+    Ok(())
+}
+
+fn memory_usage(key: &Bytes, samples: &str) -> Request {
+    [command_with_args("MEMORY USAGE", [key]), command_with_args(samples, [])].concat()
+}
+
 /// Lists up to the given number of keys per part, with their sizes. A key that the node does not
 /// serve has size 0.
 pub(super) async fn sized_keys(
@@ -162,7 +208,7 @@ pub(super) async fn sized_keys(
     wanted: &[(SlotPart, u64)],
 ) -> Result<SizedKeys, SlotJobError> {
     let (names, mut sized) = (key_names(calls, address, wanted).await?, SizedKeys::new());
-    let request = |key| [command_with_args("MEMORY USAGE", [key]), command_with_args(SAMPLES, [])].concat();
+    let request = |key| memory_usage(key, SAMPLES);
     for database in BTreeSet::from_iter(names.keys().map(|(_, database)| *database)) {
         let own = || names.iter().filter(move |((_, other), _)| *other == database);
         let requests = own().flat_map(|(_, keys)| keys).map(request).collect();
