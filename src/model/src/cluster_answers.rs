@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Address, ClusterNodeId, DurationMs, HostPort, InstanceInfo, Instant, Slots, WriteRefusal};
+use super::{
+    Address, AtomicMigrationProtocol, ClusterNodeId, DurationMs, HostPort, InstanceInfo, Instant, Slots, WriteRefusal,
+};
 
 /// Everything read from one Redis Cluster node in one poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +28,21 @@ pub struct ClusterNodeReport {
 }
 
 impl ClusterNodeReport {
+    /// Returns the atomic slot migration protocol that both nodes can use safely, if any.
+    ///
+    /// Valkey refuses unless all of its modules declare support. With several databases it corrupts
+    /// the target's replicas (seen in 9.1.0): they stay in the database that the import has
+    /// selected last, and apply the writes of clients there.
+    pub fn atomic_migration_protocol_with(&self, other: &Self) -> Option<AtomicMigrationProtocol> {
+        let [own, others] = [self, other].map(|node| {
+            let has_databases = node.settings.databases > Some(1) || node.last_database > Some(0);
+            let is_unfit = node.instance_info.module_blocks_atomic_migration || has_databases;
+            let way = node.instance_info.release.atomic_migration_protocol();
+            way.filter(|way| *way != AtomicMigrationProtocol::Valkey || !is_unfit)
+        });
+        own.filter(|_| own == others)
+    }
+
     /// Whether this replica connects to `primary`, which cfgserver reaches at `address`. It may use
     /// an announced host name, and the port with or without TLS.
     pub fn replicates_from(&self, address: Address, primary: &Self) -> bool {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AofState, AtomicMigrationProtocol, DurationMs, Epoch, GroupId, HostName, Instant, Lineage, LoadedKeys,
-    RunId, ServerRelease, StreamHistory, WriteRefusal,
+    Address, AofState, DurationMs, Epoch, GroupId, HostName, Instant, Lineage, LoadedKeys, RunId, ServerRelease,
+    StreamHistory, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -205,16 +205,6 @@ impl InstanceInfo {
     /// The dummy host (with port 0) that an old primary replicates from between stepping down and
     /// its successor's promotion.
     pub const NO_PRIMARY: &str = "0.0.0.0";
-
-    /// Returns the atomic slot migration protocol that both nodes support, if any. Valkey refuses
-    /// unless all of its modules declare support.
-    pub fn atomic_migration_protocol_with(&self, other: &Self) -> Option<AtomicMigrationProtocol> {
-        let [own, others] = [self, other].map(|node| {
-            let way = node.release.atomic_migration_protocol();
-            way.filter(|way| *way != AtomicMigrationProtocol::Valkey || !node.module_blocks_atomic_migration)
-        });
-        own.filter(|_| own == others)
-    }
 
     /// Whether the instance was a primary, and has stepped down for a successor that was not promoted yet.
     pub fn has_stepped_down(&self) -> bool {

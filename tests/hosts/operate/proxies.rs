@@ -27,7 +27,8 @@ const FIRST_PORT: u16 = 22_121;
 const PACE_MS: u64 = 50;
 const ROWS: u32 = 16;
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The pool whose replicas serve a pool for reads, and the port of that one.
+/// The pool whose replicas serve a pool for reads, and the port of that one. It falls back on the primaries: some groups have only one
+/// replica, and their hosts could not be drained otherwise.
 const READ_POOL: &str = "orders";
 const READ_PORT: u16 = 22_120;
 /// Enough keys to reach each server of a pool.
@@ -108,7 +109,7 @@ impl Proxy {
             .collect();
         let agent = format!(
             "nodes = [{}]\nstate-dir = \"{}/agent\"\n[proxy]\nkind = \"nutcracker\"\nnames = true\ntemplate = \"nutcracker.yml\"\n\
-             run = {:?}\n[pools]\n{READ_POOL}-read = {{ pool = \"{READ_POOL}\", reads = true }}\n",
+             run = {:?}\n[pools]\n{READ_POOL}-read = {{ pool = \"{READ_POOL}\", reads = true, or-primary = true }}\n",
             nodes.join(", "),
             proxy.folder.display(),
             proxy_starts::COMMAND,

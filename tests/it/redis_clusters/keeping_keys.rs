@@ -57,18 +57,24 @@ fn the_keys_of_every_database_are_counted_and_moved() {
     expect(&node, &["redis-cluster", "close", NAME, "--yes"], 0, "1 key on");
     assert_eq!(keys_of(to), [0, 1, 0]);
 
-    for (prefix, options, how) in [("a", &["--key-by-key"][..], "key by key"), ("b", &[], "atomically")] {
-        for database in [1, 3] {
-            from.call_in(database, &["EVAL", write, "0", prefix]);
-        }
-        let before = all_keys();
-        expect(&node, &reshard_with(options), 0, how);
-        assert_eq!(all_keys(), before, "{how}");
-        assert!(
-            shards.owners().all(|server| keys_of(server)[2] > before[2] / 5),
-            "{how}"
-        );
+    for database in [1, 3] {
+        from.call_in(database, &["EVAL", write, "0", "moved"]);
     }
+    let before = all_keys();
+    expect(&node, &reshard_with(&[]), 0, "key by key");
+    assert_eq!(all_keys(), before);
+    assert!(shards.owners().all(|server| keys_of(server)[2] > before[2] / 5));
+
+    // After an atomic migration, the replicas of the targets would put these keys into database 3.
+    for server in shards.owners() {
+        server.call(&["EVAL", write, "0", "later"]);
+    }
+    wait_until("the replicas have the keys of their primaries", FAILOVER, || {
+        shards
+            .servers
+            .chunks(2)
+            .all(|pair| keys_of(&pair[0]) == keys_of(&pair[1]))
+    });
 }
 
 #[test]

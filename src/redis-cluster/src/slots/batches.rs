@@ -76,6 +76,7 @@ pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMov
         return ClusterDecision::Idle;
     };
     let unfit = format_blocker(picture, (from.address, giver), (to.address, taker), []);
+    let can_be_atomic = giver.atomic_migration_protocol_with(taker).is_some();
     let (giver, taker) = (&giver.instance_info, &taker.instance_info);
     if let Some(why) = unfit.or_else(|| memory_blocker(to.address, taker, planned.bytes_of(&there))) {
         return ClusterDecision::record(input.work_with(|slots| slots.fail(why)));
@@ -92,7 +93,7 @@ pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMov
     ClusterDecision::job(SlotJob::Begin(SlotBatch {
         slots: there.lowest(most.max(1)),
         route: Some(planned.route.clone()),
-        is_atomic: allows_atomic && giver.atomic_migration_protocol_with(taker).is_some(),
+        is_atomic: allows_atomic && can_be_atomic,
         at: input.times.log,
         source: Some(giver.run_id.clone()),
         evicted_keys: half_free
@@ -314,7 +315,7 @@ fn start(
     [from, to]: [&ObservedClusterNode; 2],
 ) -> Option<ClusterDecision> {
     let (giver, taker) = (from.report()?, to.report()?);
-    let Some(way) = giver.instance_info.atomic_migration_protocol_with(&taker.instance_info) else {
+    let Some(way) = giver.atomic_migration_protocol_with(taker) else {
         // A successor runs another release, or a module was loaded.
         return Some(ClusterDecision::record(input.work_with(|slots| slots.batch = None)));
     };

@@ -272,10 +272,7 @@ impl<'a> SlotPlanner<'a> {
     }
 
     fn is_atomic_between(&self, one: &PlannedShard<'_>, other: &PlannedShard<'_>) -> bool {
-        let protocol = one
-            .report
-            .instance_info
-            .atomic_migration_protocol_with(&other.report.instance_info);
+        let protocol = one.report.atomic_migration_protocol_with(other.report);
         protocol.is_some() && self.migration().allows_atomic()
     }
 

@@ -168,6 +168,7 @@ const PLANS: &[ClusterTestCase] = &[
     ("a resharding", |_| {}, "memory    fullest shard 14.6 MiB, emptiest 4.8 MiB; then 9.0 MiB and 8.3 MiB; slots     19.. move with 5.6 MiB in 2 steps: about .., key by key;.."),
     ("atomic", |b| release(b, &ServerRelease::valkey("9.0.1")), "..atomically; writes to them wait up to 0.2 s, 2 times"),
     ("a module of Valkey", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.info(2).module_blocks_atomic_migration = true }, "..1 atomically and the others key by key;.."),
+    ("databases of Valkey", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.answers(2).settings.databases = Some(2) }, "..1 atomically and the others key by key.."),
     ("a module of Redis", |b| { release(b, &ServerRelease::redis("8.4.0")); b.info(2).module_blocks_atomic_migration = true }, "..2 times"),
     ("too little memory", |b| b.info(2).memory.limit = 4 << 20, "refused: h2:7002 has 3.0 MiB of its maxmemory free.."),
     ("an older release", |b| b.info(2).release = ServerRelease::redis("6.2.6"), "refused: h2:7002 cannot take keys: it runs Redis 6.2.6, and h1:7001 7.0.15"),
