@@ -3,12 +3,15 @@
 //! ```text
 //! CommandEffect   whether a command is a write, and which keys it modifies
 //! WriteCommand    which parts of those keys it replaces, adds to or modifies
+//! client_form     how a client repeats it
 //! ```
 
 mod effect;
+mod replay;
 mod write;
 
 pub use effect::CommandEffect;
+pub use replay::client_form;
 pub use write::{
     ARGS_MAX, AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency, is_replicated_hincrbyfloat,
 };

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cfgserver_model::writes::{CommandEffect, WriteCommand};
+use cfgserver_model::writes::{CommandEffect, WriteCommand, client_form};
 
 use super::mark::{MARK_PREFIX, RelayMark, UNSETTLED_SET_KEY, is_relay_key};
 use super::noter::deleted_key;
@@ -128,7 +128,7 @@ impl UnitAssembler {
         if let Some(key) = deleted_key(&words).filter(|key| !is_relay_key(key)) {
             return Some(StreamItem::AmbiguousDeletion(key.clone(), end));
         }
-        let write = WriteCommand::of(words)?;
+        let write = WriteCommand::of(client_form(&words).unwrap_or(words))?;
         if !write.keys().any(|key| is_relay_key(key)) {
             return Some(StreamItem::Write(write));
         }

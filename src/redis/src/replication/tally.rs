@@ -6,7 +6,7 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::LossCount;
 use cfgserver_model::resp::encode_request;
-use cfgserver_model::writes::CommandEffect;
+use cfgserver_model::writes::{CommandEffect, client_form};
 use cfgserver_relay::is_relay_key;
 
 use crate::replication::expiry_tracker::hash_of;
@@ -97,7 +97,8 @@ impl WriteTally {
             encode_request(&["MULTI"], &mut self.part);
             self.transaction = TallyTransaction::Open;
         }
-        encode_request(&command.args, &mut self.part);
+        let rewritten = client_form(&command.args);
+        encode_request(rewritten.as_ref().unwrap_or(&command.args), &mut self.part);
     }
 
     fn end_transaction(&mut self) {
@@ -178,6 +179,12 @@ mod tests {
         // The end of one, and one of which nothing is left.
         let (_, saved) = tally(&["SET a 1", "EXEC", "MULTI", "DEL b", "EXEC", "SET c 1"]);
         assert_eq!(saved, stream(&["SET a 1", "SET c 1"]));
+    }
+
+    #[test]
+    fn an_entry_of_a_capped_stream_is_saved_as_a_client_can_send_it() {
+        let (_, saved) = tally(&["XADD s MAXLEN = 5 LIMIT 9 1-1 f v"]);
+        assert_eq!(saved, stream(&["XADD s MAXLEN = 5 1-1 f v"]));
     }
 
     #[test]
