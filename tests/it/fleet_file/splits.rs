@@ -191,6 +191,16 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
         ..wanted
     };
     assert_eq!(cluster.plan(&accepted).0.refused, []);
+
+    // Pools that were joined keep the marks of their relays.
+    for sample in cluster.samples.values_mut().flatten() {
+        sample.keys = Vec::from_iter((0..20).map(|group| format!("cfgserver:from:{group}").into()));
+    }
+    let strict = FleetRequest {
+        keep_foreign_keys: false,
+        ..accepted
+    };
+    assert_eq!(cluster.plan(&strict).0.refused, []);
 }
 
 #[test]

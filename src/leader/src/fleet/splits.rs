@@ -13,6 +13,7 @@ use cfgserver_model::pools::{KeyOwner, Pool, PoolConfig, PoolName, PoolServer, S
 use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
+use cfgserver_relay::is_relay_key;
 use cfgserver_state::State;
 
 use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};
@@ -456,7 +457,12 @@ fn foreign(draft: &FleetPlanDraft<'_>, split: &DesiredSplit, group: &GroupName, 
         KeyOwner::Either(one, other) => one != group && other != group,
         KeyOwner::Anywhere => false,
     };
-    let found = keys.iter().filter(is_elsewhere).count();
+    // Pools that were joined keep the relay's keys.
+    let found = keys
+        .iter()
+        .filter(|key| !is_relay_key(key))
+        .filter(is_elsewhere)
+        .count();
     (found > 0).then(|| {
         format!(
             "{found} of {} keys that were looked at belong to other servers (auto_eject_hosts, clients without a proxy?): \
