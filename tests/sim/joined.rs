@@ -14,8 +14,9 @@
 //! 5. An expiry on one side never removes a key that lives on the other one.
 //! 6. A side without its mark is never copied from.
 //! 7. A relay that was replaced changes nothing.
+//! 8. A list that clients rebuild in transactions has the elements of one of them.
 //!
-//! After a loss of data or notes, 4 and 5 are not judged; after a second loss, 2 only for later writes.
+//! After a loss of data or notes, 4, 5 and 8 are not judged; after a second loss, 2 only for later writes.
 
 mod clients;
 mod process;
@@ -62,6 +63,7 @@ const GOALS: &[&str] = &[
     "loss: first",
     "loss: further",
     "operator: asked",
+    "restart: with all data",
     "write: lost against a younger one",
 ];
 

@@ -117,8 +117,10 @@ impl Keeper {
         Ok(keeper)
     }
 
+    /// Stops all tasks, and saves what has been received.
     pub async fn stop(&self) {
         self.tasks.shut_down(STOP_TIMEOUT).await;
+        disk::save_at_exit(self).await;
     }
 
     fn groups(&self) -> Vec<Arc<HostedGroup>> {

@@ -77,7 +77,7 @@ pub enum RelayExit {
 #[derive(Clone, Copy, Debug)]
 pub struct RelayLimits {
     pub batch_bytes: usize,
-    /// Maximum bytes sent to one side and not yet observed in its stream.
+    /// Maximum bytes sent to one side and not yet observed in its stream. A narrow link gets fewer.
     pub window_bytes: usize,
     /// Maximum bytes of the follower's in-flight writes kept in memory.
     pub flight_bytes: usize,
@@ -160,6 +160,9 @@ pub struct Relay {
     /// The decider's writes in flight to the follower.
     applied: WriteIndex,
     applied_links: VecDeque<(u64, Vec<Bytes>)>,
+    /// Keys that the decider's current unit has replaced with a write that must be restored. The
+    /// rest of its transaction is restored with it.
+    overwritten: BTreeSet<Bytes>,
     /// The decider's writes that may be newer than in-flight writes of the follower.
     rivals: WriteIndex,
     decider_times: Timeline,
@@ -216,6 +219,7 @@ impl Relay {
             judged: follower.conflicts_checked,
             applied: WriteIndex::default(),
             applied_links: VecDeque::new(),
+            overwritten: BTreeSet::new(),
             rivals: WriteIndex::default(),
             decider_times: Timeline::default(),
             last_echo: None,

@@ -7,8 +7,8 @@
 //! | a mark refers to offsets lost in a failover | resume where the new history begins |
 //! | one side has no mark | that side follows and is filled; it is never copied from |
 //! | no marks | fill the side that an operator has named, or an empty one |
-//! | writes of one side are no longer in any history | that side decides, receives the other side's writes, and fills it |
-//! | that is true of both, or a history has an unknown id | the decider stays, and the follower's differing values are saved |
+//! | writes of one side cannot be read any more | that side decides, receives the other side's writes, and fills it |
+//! | that side has also gone back in time, or it is true of both | the region that has taken over fills the other; otherwise an operator is asked |
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_state::keepers::ReplicationIds;
@@ -81,6 +81,22 @@ enum ResumePoint {
     Unknown,
 }
 
+/// Chooses the decider when both sides have all data up to their marks. A fill must not overwrite
+/// writes that cannot be forwarded first; `None` if that is unavoidable and no operator has taken a
+/// side.
+fn choose_decider(last: usize, wished: usize, rests: [ResumePoint; 2], marks: [&RelayMark; 2]) -> Option<usize> {
+    let source = match [last, 1 - last].map(|at| matches!(rests[at], ResumePoint::After(_))) {
+        [_, true] => Some(last),
+        [true, false] => Some(1 - last),
+        [false, false] => None,
+    };
+    // It was restarted from an older file, and nothing tells which of its own writes it has lost.
+    let is_rolled_back = |at: usize| rests[at] == ResumePoint::Unknown && marks[at].applied < marks[1 - at].confirmed;
+    source
+        .filter(|at| !is_rolled_back(*at))
+        .or((wished != last).then_some(wished))
+}
+
 impl StartPlan {
     /// Chooses the decider, the start offsets and the fill mode from the state of both sides. Fails
     /// if an operator must decide.
@@ -111,17 +127,16 @@ impl StartPlan {
         let last = newest
             .map(|(at, mark)| if mark.is_decider { at } else { 1 - at })
             .next();
-        let decider = match last {
-            Some(last) if is_whole(last) || defects::is_on(Mutation::CopiedFromEmptySide) => {
-                let is_better = rests[1 - last] == ResumePoint::Gone && matches!(rests[last], ResumePoint::After(_));
-                if is_better && is_whole(1 - last) {
-                    1 - last
-                } else {
-                    last
-                }
+        let by_marks = last.and_then(|last| match marks {
+            [Some(one), Some(other)] if is_whole(0) && is_whole(1) => {
+                choose_decider(last, wish.decider, rests, [one, other])
             }
-            Some(last) if is_whole(1 - last) => 1 - last,
-            _ => match wish.fill.filter(|(_, epoch)| *epoch > highest(|mark| mark.epoch)) {
+            _ if defects::is_on(Mutation::CopiedFromEmptySide) => Some(last),
+            _ => [last, 1 - last].into_iter().find(|at| is_whole(*at)),
+        });
+        let decider = match by_marks {
+            Some(decider) => decider,
+            None => match wish.fill.filter(|(_, epoch)| *epoch > highest(|mark| mark.epoch)) {
                 Some((filled, epoch)) if epoch <= wish.epoch => 1 - filled,
                 Some((_, epoch)) => return Self::plan(sides, DesiredRoles { epoch, ..wish }, relay, now_ms),
                 None if sides[1 - wish.decider].is_empty => wish.decider,
@@ -196,5 +211,71 @@ impl StartPlan {
             ids,
             planned_ms: now_ms,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What has happened to a side since the last relay.
+    type Event = fn(&mut ObservedSide);
+
+    const NOTHING: Event = |_| {};
+    const RESTARTED: Event = |side| side.ids = ReplicationIds::new("new");
+    const HISTORY_EXPIRED: Event = |side| side.retained_after = 1_500;
+    const RESTORED: Event = |side| {
+        RESTARTED(side);
+        side.mark.iter_mut().for_each(|mark| mark.applied = 100);
+    };
+
+    /// Returns the side that is copied from. Side 0 has decided so far.
+    fn source(events: [Event; 2], wish: DesiredRoles) -> Option<usize> {
+        let sides = [0, 1].map(|at| {
+            let mark = RelayMark {
+                is_decider: at == 0,
+                id: (1 - at).to_string(),
+                applied: 1_000,
+                conflicts_checked: 900,
+                confirmed: 900,
+                ..RelayMark::default()
+            };
+            let mut side = ObservedSide {
+                mark: Some(mark),
+                ids: ReplicationIds::new(&at.to_string()),
+                head: 2_000,
+                ..ObservedSide::default()
+            };
+            events[at](&mut side);
+            side
+        });
+        StartPlan::plan(&sides, wish, 1, 1).ok().map(|start| start.decider)
+    }
+
+    #[test]
+    fn writes_that_cannot_be_forwarded_are_overwritten_only_on_an_operators_word() {
+        // The source of the fill without and with a takeover by side 1.
+        let cases = [
+            ([NOTHING, NOTHING], Some(0), 0),
+            ([RESTARTED, NOTHING], Some(0), 0),
+            ([HISTORY_EXPIRED, NOTHING], Some(0), 0),
+            ([NOTHING, RESTARTED], Some(1), 1),
+            ([NOTHING, HISTORY_EXPIRED], Some(1), 1),
+            ([RESTARTED, RESTARTED], None, 1),
+            ([RESTARTED, HISTORY_EXPIRED], None, 1),
+            ([HISTORY_EXPIRED, HISTORY_EXPIRED], None, 1),
+            ([RESTORED, NOTHING], None, 1),
+            ([NOTHING, RESTORED], None, 1),
+        ];
+        for (row, (events, alone, after_takeover)) in cases.into_iter().enumerate() {
+            let wish = |decider, fill| DesiredRoles {
+                epoch: 0,
+                decider,
+                fill,
+            };
+            assert_eq!(source(events, wish(0, None)), alone, "row {row}");
+            assert_eq!(source(events, wish(1, None)), Some(after_takeover), "row {row}");
+            assert_eq!(source(events, wish(0, Some((0, 5)))), alone.or(Some(1)), "row {row}");
+        }
     }
 }

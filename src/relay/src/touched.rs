@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
+use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency};
 use smallvec::SmallVec;
 
 /// Minimum number of additions before a sweep.
@@ -38,10 +38,12 @@ pub(super) struct KeyWrites {
     pub(super) linked: u64,
     /// A write that must not be replayed after a copy.
     pub(super) doubtful: u64,
-    replaced: u64,
+    pub(super) replaced: u64,
     time_replaced: u64,
     /// A write to the whole key that depends on its previous value.
     changed: u64,
+    /// A write that replaces the whole key only if it exists.
+    edited: u64,
     /// A write that commutes with no other write.
     ordered: u64,
     kinds: [u64; 4],
@@ -95,9 +97,11 @@ impl KeyWrites {
         match &touch.part {
             KeyPart::Whole => self.value,
             KeyPart::Time => self.time.max(self.replaced),
-            KeyPart::Member(_, name) => {
+            KeyPart::Member(kind, name) => {
                 let member = self.members.get(&name[..]).map_or(0, |member| member.last);
-                member.max(self.replaced).max(self.changed)
+                // A command such as `ZREMRANGEBYSCORE` is no write to the members that it has not met.
+                let changed = if *kind == MemberType::String { self.changed } else { 0 };
+                member.max(self.replaced).max(self.edited).max(changed)
             }
         }
     }
@@ -120,6 +124,7 @@ impl KeyWrites {
             (KeyPart::Time, AccessKind::Replaces) => (self.time, self.time_replaced) = (end, end),
             (KeyPart::Time, _) => self.time = end,
             (KeyPart::Whole, AccessKind::Replaces) => (self.value, self.replaced) = (end, end),
+            (KeyPart::Whole, AccessKind::Edits) => (self.value, self.edited) = (end, end),
             (KeyPart::Whole, _) => (self.value, self.changed) = (end, end),
             (KeyPart::Member(kind, name), way) => {
                 (self.value, self.kinds[*kind as usize]) = (end, end);

@@ -1,7 +1,9 @@
 //! Joined pools on real instances, with clients that write in both regions.
 
+mod applications;
 mod bad_input;
 mod regions;
+mod restarts;
 mod writers;
 
 use std::path::{Path, PathBuf};
@@ -24,6 +26,12 @@ macro_rules! with_releases {
             $(#[$attribute])*
             fn users_who_change_region_during_a_cut_find_their_newest_data() {
                 super::on($server, super::change_region);
+            }
+
+            #[test]
+            $(#[$attribute])*
+            fn a_full_region_takes_deletions() {
+                super::on($server, super::applications::free_a_full_region);
             }
         }
     )*};

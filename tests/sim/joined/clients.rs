@@ -41,7 +41,7 @@ fn added(server: &Server) -> impl Iterator<Item = &Bytes> {
 impl World {
     pub(super) fn put_first_keys(&mut self, at: usize) {
         let session = format!("SET session 0 PXAT {}", self.now + SESSION_MS);
-        for command in ["SET first 0", "HSET a x 0 y 0", "RPUSH b 0", &session] {
+        for command in ["SET first 0", "HSET a x 0 y 0", "RPUSH b 0", "RPUSH top 0 0", &session] {
             _ = self.server(at).run(&words(command));
             self.server(at).commit();
         }
@@ -60,6 +60,7 @@ impl World {
             vec![format!("{command} {id}")]
         };
         let commands = match *self.chance.pick(&self.setup.mix) {
+            0 if id % 3 == 0 => vec!["DEL top".to_owned(), format!("RPUSH top {id} {id}")],
             0 => replace("cart", "SET cart"),
             1 if id % 2 == 0 => replace("x", "HSET profile x"),
             1 => replace("y", "HSET profile y"),
@@ -177,6 +178,10 @@ impl World {
         }
         if ledger.is_for_ever == Some(true) && !server.data.contains_key(&b"session"[..]) {
             return Err("an expiry has removed a key that lived on the other side".to_owned());
+        }
+        let top = server.data.get(&b"top"[..]).map(|list| list.items.as_slice());
+        if !matches!(top, Some([one, other]) if one == other) {
+            return Err(format!("the rebuilt list is {top:?}"));
         }
         let values = ["cart", "profile"]
             .into_iter()

@@ -23,7 +23,7 @@ enum Fault {
     Flush,
     /// The keepers of a side lose its history.
     NoHistory,
-    /// A side restarts from a file without its replication id.
+    /// A side restarts from a file without its replication id: an append-only file with all data, or an older one.
     UnknownHistory,
     NoNoter,
 }
@@ -97,6 +97,8 @@ pub(super) struct World {
     /// Losses of data or history. The relay repairs one at a time.
     losses: u32,
     is_history_unknown: bool,
+    /// Whether a side has restarted from a file that lacks its last writes.
+    is_rolled_back: bool,
     has_saved: bool,
     failure: Option<String>,
     pub(super) coverage: Coverage,
@@ -126,6 +128,7 @@ impl World {
             serial: 0,
             losses: 0,
             is_history_unknown: false,
+            is_rolled_back: false,
             has_saved: false,
             failure: None,
             coverage: Coverage::default(),
@@ -152,7 +155,7 @@ impl World {
 
     /// No side is known to have all data: an operator gives one up.
     pub(super) fn ask_operator(&mut self) {
-        if self.losses < 2 && self.wish.fill.is_none() && !self.ledger.may_lose_all {
+        if self.losses < 2 && !self.is_rolled_back && self.wish.fill.is_none() && !self.ledger.may_lose_all {
             self.fail("an operator is asked after a single loss".to_owned());
         }
         self.coverage.mark("operator: asked");
@@ -171,8 +174,9 @@ impl World {
                 self.fail("writes are given up after a single loss".to_owned());
             }
             self.coverage.mark("filling: values saved");
-            self.note_loss(false);
-        } else if filling == FillMode::Yes && found[decider].mark.as_ref().is_some_and(|mark| !mark.is_decider) {
+            self.note_loss(self.losses < 2 && !self.is_rolled_back && !self.has_saved);
+        }
+        if filling != FillMode::No && found[decider].mark.as_ref().is_some_and(|mark| !mark.is_decider) {
             self.forget_hidden(decider);
         }
     }
@@ -308,7 +312,12 @@ impl World {
             Fault::NoHistory => self.kept_behind[at] = self.servers[at].head(),
             Fault::Flush => {}
             _ => {
-                let lost = self.chance.index(length.min(25) + 1);
+                let mut lost = self.chance.index(length.min(25) + 1);
+                if fault == Fault::UnknownHistory {
+                    lost *= lost % 2;
+                    self.is_rolled_back |= lost > 0;
+                    self.coverage.add("restart: with all data", u64::from(lost == 0));
+                }
                 self.servers[at].fail_over(length - lost, id.clone());
                 self.kept_behind[at] = self.kept_behind[at].min(self.servers[at].head());
                 self.start_noter(at);
@@ -326,7 +335,7 @@ impl World {
         let is_early = !self.servers[at].data.contains_key(&b"first"[..]) || self.servers[at].mark().is_none();
         self.ledger.may_lose_all |=
             (self.losses > 1 || is_filled) && is_early || self.losses > 1 && fault == Fault::UnknownHistory;
-        self.note_loss(self.losses == 1 && fault != Fault::UnknownHistory);
+        self.note_loss(self.losses == 1 && !self.is_rolled_back);
     }
 
     fn kill_relays(&mut self) {

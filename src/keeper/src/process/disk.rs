@@ -33,22 +33,7 @@ pub(super) async fn save(keeper: Arc<Keeper>) {
         let (groups, folder) = (keeper.groups(), keeper.config.dir.clone());
         let (now, config) = (keeper.clock.wall(), keeper.config.clone());
         let saving = tokio::task::spawn_blocking(move || {
-            let mut fault = None;
-            let mut is_written = false;
-            for kept in &groups {
-                match kept.save(now) {
-                    Ok(written) => is_written |= written,
-                    Err(error) => fault = Some(error),
-                }
-                if kept.history().take_overrun() {
-                    fault = Some(std::io::Error::other("clients write more than it takes"));
-                }
-            }
-            if is_written {
-                // One call for all files.
-                let synced = File::open(&folder).and_then(|folder| Ok(rustix::fs::syncfs(&folder)?));
-                fault = fault.or(synced.err());
-            }
+            let mut fault = flush(&groups, &folder, now);
             if round.is_multiple_of(EXPIRE_EVERY) {
                 fault = fault.or(check(&folder).err());
                 fault = fault.or(expire(&groups, &config, now).err());
@@ -69,6 +54,34 @@ pub(super) async fn save(keeper: Arc<Keeper>) {
             *lock(&keeper.disk_fault) = None;
         }
     }
+}
+
+/// Flushes what has arrived since the last periodic flush. Call it after the sources have stopped.
+pub(super) async fn save_at_exit(keeper: &Keeper) {
+    let (groups, folder, now) = (keeper.groups(), keeper.config.dir.clone(), keeper.clock.wall());
+    if let Ok(Some(error)) = tokio::task::spawn_blocking(move || flush(&groups, &folder, now)).await {
+        warn!(target: "cfgserver::keeper", %error, "the newest writes cannot be saved");
+    }
+}
+
+/// Writes the unsaved bytes of all groups durably, and returns the last error. Blocks.
+fn flush(groups: &[Arc<HostedGroup>], folder: &Path, now: Timestamp) -> Option<std::io::Error> {
+    let (mut fault, mut is_written) = (None, false);
+    for kept in groups {
+        match kept.save(now) {
+            Ok(written) => is_written |= written,
+            Err(error) => fault = Some(error),
+        }
+        if kept.history().take_overrun() {
+            fault = Some(std::io::Error::other("clients write more than it takes"));
+        }
+    }
+    if is_written {
+        // One call for all files.
+        let synced = File::open(folder).and_then(|folder| Ok(rustix::fs::syncfs(&folder)?));
+        fault = fault.or(synced.err());
+    }
+    fault
 }
 
 /// Probes the disk by writing and removing a small file. A keeper without groups writes nothing

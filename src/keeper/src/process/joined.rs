@@ -29,10 +29,11 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::{DurationMs, GroupName, Instant};
 use cfgserver_redis::LinkError;
 use cfgserver_state::keepers::{JoinedReport, KeeperAssignment, RelayPair, StreamCheckReport};
+use outdated::SavedFiles;
 use tracing::{info, warn};
 
 use super::kept::HostedGroup;
-use super::{Keeper, STOP_TIMEOUT};
+use super::{Keeper, STOP_TIMEOUT, folder_of};
 
 /// Relays stop after this long without a reply from a node, because the keeper may have been
 /// replaced.
@@ -109,16 +110,24 @@ pub(super) async fn run_group_tasks(keeper: Arc<Keeper>, kept: Arc<HostedGroup>)
 
 /// Starts and stops relays to match the nodes' assignment, until the task is dropped.
 pub(super) async fn reconcile_relays(keeper: Arc<Keeper>) {
-    let mut wanted = keeper.desired.subscribe();
+    let (mut wanted, folder) = (keeper.desired.subscribe(), keeper.config.dir.clone());
+    let listed = tokio::task::spawn_blocking(move || outdated::list(&folder)).await;
+    let mut saved = listed
+        .unwrap_or_else(|error| Err(error.into()))
+        .unwrap_or_else(|error| {
+            warn!(target: "cfgserver::keeper", %error, "the saved writes of joined pools cannot be listed");
+            SavedFiles::new()
+        });
     while let Ok(Some(now)) = wanted.wait_for(Option::is_some).await.map(|now| now.clone()) {
-        apply(&keeper, &now).await;
+        apply(&keeper, &now, &mut saved).await;
         if wanted.changed().await.is_err() {
             return;
         }
     }
 }
 
-async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment) {
+/// `saved` holds the files from before this process that no pair has counted yet.
+async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment, saved: &mut SavedFiles) {
     let work = &keeper.joined;
     let ended: BTreeMap<_, _> = {
         let mut given = lock(&work.given);
@@ -155,7 +164,14 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment) {
             continue;
         }
         let account = Arc::new(Mutex::new(PairStats::new(keeper.clock.now())));
-        let (pair, tasks) = (watch::Sender::new(pair.clone()), keeper.tasks.child());
+        let tasks = keeper.tasks.child();
+        for group in pair.sides.iter().map(|side| &side.group) {
+            if let Some(files) = saved.remove(&folder_of(group)) {
+                let recalling = outdated::recall(keeper.clone(), group.clone(), files, account.clone());
+                tasks.spawn_until_stopped("saved-writes", recalling);
+            }
+        }
+        let pair = watch::Sender::new(pair.clone());
         tasks.spawn_until_stopped("relay", keep_running(keeper.clone(), pair.subscribe(), account.clone()));
         given.insert(name.clone(), AssignedRelay { pair, account, tasks });
     }

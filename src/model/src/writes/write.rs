@@ -133,6 +133,7 @@ fn form(name: &[u8]) -> Option<ArgLayout> {
         b"HINCRBY" => ArgLayout::MemberCounter(MemberType::Hash, 2),
         b"ZINCRBY" => ArgLayout::MemberCounter(MemberType::SortedSet, 3),
         b"HSET" | b"HMSET" => ArgLayout::Members(MemberType::Hash, AccessKind::Replaces, 2, 0),
+        b"HSETNX" => ArgLayout::Members(MemberType::Hash, AccessKind::Changes, 2, 0),
         b"HDEL" => ArgLayout::Members(MemberType::Hash, AccessKind::Edits, 1, 0),
         b"SADD" => ArgLayout::Members(MemberType::Set, AccessKind::Adds, 1, 0),
         b"SREM" => ArgLayout::Members(MemberType::Set, AccessKind::Edits, 1, 0),
@@ -219,7 +220,15 @@ impl WriteCommand {
             ArgLayout::Members(.., step, 1) if is_zadd_option(words.get(2)?) => {
                 let first = 2 + words[2..].iter().position(|word| !is_zadd_option(word))?;
                 self.repeated = Some(VariadicArgs { first, step });
-                (KeyPart::Whole, AccessKind::Changes)
+                let is_plain = words[2..first].iter().all(|word| word.eq_ignore_ascii_case(b"CH"));
+                let way = if is_plain {
+                    AccessKind::Replaces
+                } else {
+                    AccessKind::Changes
+                };
+                let member = |name: &Bytes| touch(key, KeyPart::Member(MemberType::SortedSet, name.clone()), way);
+                self.touches.extend(words[first + 1..].iter().step_by(step).map(member));
+                return ((words.len() - first) % step == 0).then_some(());
             }
             ArgLayout::Members(kind, way, step, place) => {
                 if words.len() < 3 || (words.len() - 2) % step != 0 {
@@ -407,7 +416,9 @@ mod tests {
             ("HDEL k a b", "Edits k.a, Edits k.b"),
             ("SADD k a", "Adds k.a"),
             ("ZADD k -inf a 2 b", "Replaces k.a, Replaces k.b"),
-            ("ZADD k gt CH 1 a", "Changes k"),
+            ("ZADD k gt CH 1 a 2 b", "Changes k.a, Changes k.b"),
+            ("ZADD k ch 1 a", "Replaces k.a"),
+            ("HSETNX k a 1", "Changes k.a"),
             ("RPUSH k a b", "Changes k"),
             ("PEXPIREAT k 5", "Replaces time of k, timed"),
             ("PEXPIREAT k 5 GT", "Edits time of k, timed"),

@@ -46,6 +46,7 @@ impl Relay {
                 None => unit.items.into_iter().for_each(|item| self.take_item(item, end)),
             }
             self.handled = end;
+            self.overwritten.clear();
             if let Some(number) = fence {
                 self.copy_at_fence(number, end);
             } else if self.to_follower.is_full(self.limits.batch_bytes) {
@@ -99,7 +100,10 @@ impl Relay {
                 _ => {}
             }
         }
-        if let Some(sent_ms) = is_own.then(|| self.to_decider.confirm(stamp.batch)).flatten() {
+        if let Some(sent_ms) = is_own
+            .then(|| self.to_decider.confirm(stamp.batch, self.now_ms))
+            .flatten()
+        {
             if self.flights.has_any(self.echoed) {
                 self.stale_since_ms.get_or_insert(self.now_ms);
             }
@@ -153,7 +157,7 @@ impl Relay {
         if write
             .touches
             .iter()
-            .all(|touch| meeting(touch) == WriteOverlap::Independent)
+            .all(|touch| meeting(touch) == WriteOverlap::Independent && !self.overwritten.contains(&touch.key))
         {
             self.pass_to_follower(write, end);
         } else if write.reach != WriteDependency::Own {
@@ -185,7 +189,9 @@ impl Relay {
         };
         let is_overwritten = |touch: &KeyTouch| {
             let old = self.sent_old.get(&touch.key, self.echoed);
-            old.is_some_and(|old| old.overwrites(touch, self.echoed)) || self.may_have_lost_before(touch, end)
+            old.is_some_and(|old| old.overwrites(touch, self.echoed))
+                || self.may_have_lost_before(touch, end)
+                || self.overwritten.contains(&touch.key)
         };
         let (applied, overwritten) = (
             write.filter(|touch| is_applied(touch) && !is_overwritten(touch)),
@@ -198,6 +204,9 @@ impl Relay {
             self.pass_to_follower(&applied, end);
         }
         if let Some(overwritten) = overwritten {
+            let is_replaced = |touch: &&KeyTouch| touch.part == KeyPart::Whole && touch.way == AccessKind::Replaces;
+            let replaced = overwritten.touches.iter().filter(is_replaced);
+            self.overwritten.extend(replaced.map(|touch| touch.key.clone()));
             self.write_again(&overwritten, end);
         }
     }

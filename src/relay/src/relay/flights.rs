@@ -13,7 +13,7 @@ use crate::touched::{WriteIndex, WriteOverlap};
 const ENTRY_BYTES: usize = 600;
 
 /// The origin of a write in the follower's stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WriteOrigin {
     Client,
     /// The relay: see [`RelaySignal::Own`](crate::RelaySignal::Own).

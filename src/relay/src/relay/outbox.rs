@@ -10,6 +10,11 @@ use crate::mark::RelayMark;
 
 /// Size accounted for a batch without steps.
 const MARK_BYTES: usize = 128;
+/// The initial and smallest congestion window.
+const WINDOW_BYTES_MIN: usize = 64 << 10;
+/// The window shrinks while batches take this much longer than the fastest one. A batch that is
+/// queued for a second is refused.
+const QUEUED_MS_MAX: u64 = 250;
 
 #[derive(Debug)]
 pub(super) struct Outbox {
@@ -21,6 +26,10 @@ pub(super) struct Outbox {
     /// Number, size and send time of each batch in flight.
     sent: VecDeque<(u64, usize, u64)>,
     sent_bytes: usize,
+    /// The congestion window: as many bytes in flight as the link carries without a long queue.
+    window_bytes: usize,
+    /// The shortest time in which a batch has appeared in the stream.
+    fastest_ms: u64,
 }
 
 impl Outbox {
@@ -33,6 +42,8 @@ impl Outbox {
             steps: Vec::new(),
             open_bytes: 0,
             sent_bytes: 0,
+            window_bytes: WINDOW_BYTES_MIN,
+            fastest_ms: u64::MAX,
         }
     }
 
@@ -63,8 +74,8 @@ impl Outbox {
         self.open_bytes >= batch_bytes
     }
 
-    pub(super) fn has_room(&self, window_bytes: usize) -> bool {
-        self.sent_bytes < window_bytes
+    pub(super) fn has_room(&self, window_bytes_max: usize) -> bool {
+        self.sent_bytes < self.window_bytes.min(window_bytes_max)
     }
 
     /// Returns the send time of the oldest batch in flight.
@@ -89,12 +100,65 @@ impl Outbox {
     }
 
     /// Records that a batch has appeared in the stream, and returns its send time.
-    pub(super) fn confirm(&mut self, batch: u64) -> Option<u64> {
+    pub(super) fn confirm(&mut self, batch: u64, now_ms: u64) -> Option<u64> {
         let mut sent_ms = None;
         while let Some((_, bytes, at_ms)) = self.sent.front().copied().filter(|(number, ..)| *number <= batch) {
             self.sent.pop_front();
+            self.adapt_window(bytes, now_ms.saturating_sub(at_ms));
             (self.sent_bytes, sent_ms) = (self.sent_bytes - bytes, Some(at_ms));
         }
         sent_ms
+    }
+
+    /// Doubles a window that is in use, or halves a congested one, in the course of a round trip.
+    fn adapt_window(&mut self, bytes: usize, took_ms: u64) {
+        self.fastest_ms = self.fastest_ms.min(took_ms);
+        if took_ms - self.fastest_ms > QUEUED_MS_MAX {
+            self.window_bytes = self.window_bytes.saturating_sub(bytes / 2).max(WINDOW_BYTES_MIN);
+        } else if 2 * self.sent_bytes > self.window_bytes {
+            self.window_bytes += bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::RelayLimits;
+
+    /// Sends a backlog for 20 seconds over a link. Returns the share of the link that was used, in
+    /// percent, and the longest time that a batch took.
+    fn send_backlog(bytes_per_ms: u64, round_trip_ms: u64) -> (u64, u64) {
+        const END_MS: u64 = 20_000;
+        let (limits, mut outbox) = (RelayLimits::default(), Outbox::new(RelayMark::default(), 0));
+        let step = BatchStep::Run(vec![Bytes::from(vec![0; limits.batch_bytes])]);
+        let mut echoes = VecDeque::from([(round_trip_ms, 0, 0)]);
+        let (mut busy_until, mut carried, mut longest_ms) = (0, 0, 0);
+        for now_ms in round_trip_ms..END_MS {
+            while let Some((_, batch, bytes)) = echoes.front().copied().filter(|(at_ms, ..)| *at_ms <= now_ms) {
+                echoes.pop_front();
+                let sent_ms = outbox.confirm(batch, now_ms).unwrap_or_default();
+                (carried, longest_ms) = (carried + bytes, longest_ms.max(now_ms - sent_ms));
+            }
+            while outbox.has_room(limits.window_bytes) {
+                let (batch, bytes) = (outbox.close(vec![step.clone()], now_ms), step.bytes() as u64);
+                busy_until = busy_until.max(now_ms * bytes_per_ms) + bytes;
+                echoes.push_back((busy_until / bytes_per_ms + round_trip_ms, batch.mark.stamp.batch, bytes));
+            }
+        }
+        (100 * carried / (END_MS * bytes_per_ms), longest_ms)
+    }
+
+    #[test]
+    fn a_backlog_fills_the_link_and_no_batch_is_late() {
+        for (mbit, round_trip_ms) in [(1, 30), (10, 30), (10, 150), (100, 150), (500, 30)] {
+            let (percent, longest_ms) = send_backlog(mbit * 125, round_trip_ms);
+            assert!(
+                percent >= 85 && longest_ms < 1_000,
+                "{mbit} Mbit/s: {percent} %, {longest_ms} ms"
+            );
+        }
     }
 }

@@ -164,7 +164,7 @@ impl Relay {
         match mark {
             Some((stamp, applied, _)) if stamp.relay == self.first[1].stamp.relay && stamp.batch > 0 => {
                 self.began_at.get_or_insert(self.scouted);
-                self.to_follower.confirm(stamp.batch);
+                self.to_follower.confirm(stamp.batch, now_ms);
                 if self.applied.has_any(self.judged) || self.judged < self.first[1].applied {
                     self.stale_since_ms.get_or_insert(now_ms);
                 }

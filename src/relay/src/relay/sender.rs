@@ -1,6 +1,8 @@
 //! Sends the follower's writes to the decider. A delayed write waits until the decider's stream is
-//! caught up, and is dropped if the decider has a newer write to the same data.
+//! caught up, and is dropped if the decider has a newer write to the same data. A transaction that
+//! loses a whole key in this way loses all its writes to that key.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,6 +22,15 @@ const CURRENT_MS: u64 = 1_000;
 /// Maximum interval between batches to the decider while something waits for its stream to be
 /// caught up.
 const PROBE_MS: u64 = 250;
+
+/// Whether a delayed write is compared with the decider's newer ones.
+fn can_lose(write: &WriteCommand) -> bool {
+    write.reach == WriteDependency::Own && !defects::is_on(Mutation::OlderWriteWins)
+}
+
+fn replaces(touch: &KeyTouch) -> bool {
+    matches!(touch.way, AccessKind::Replaces | AccessKind::Edits)
+}
 
 impl Relay {
     pub(super) fn is_current(&self) -> bool {
@@ -102,15 +113,71 @@ impl Relay {
         (is_of_earlier_time || self.now_ms.saturating_sub(at_ms) > DELAYED_AFTER_MS).then_some(at_ms)
     }
 
+    /// Returns the keys for which a delayed transaction has lost as a whole against newer writes of
+    /// the decider. Its other writes to such a key build on the one that is dropped.
+    ///
+    /// Losing one member or the expiry time is not enough: `INCR` with `EXPIRE` in both regions
+    /// must still add up.
+    fn lost_keys<'a>(&self, flight: &'a InFlightUnit) -> BTreeSet<(WriteOrigin, &'a Bytes)> {
+        let mut keys = BTreeSet::new();
+        for item in flight.items.iter().filter(|_| flight.items.len() > 1) {
+            let (write, origin, seen) = match item {
+                OutgoingItem::Write(write, origin @ WriteOrigin::Client) => (write, origin, flight.seen),
+                OutgoingItem::Write(write, origin @ WriteOrigin::Relay { basis, .. }) => (write, origin, *basis),
+                // A batch that the decider has lost holds many transactions.
+                _ => continue,
+            };
+            let Some(at_ms) = self.held_since_ms(flight, item).filter(|_| can_lose(write)) else {
+                continue;
+            };
+            let has_lost = |touch: &&KeyTouch| {
+                self.rivals.get(&touch.key, seen).is_some_and(|rivals| {
+                    let last = if touch.part == KeyPart::Whole {
+                        rivals.value
+                    } else {
+                        rivals.replaced
+                    };
+                    replaces(touch) && self.is_younger(last, seen, at_ms)
+                })
+            };
+            keys.extend(write.touches.iter().filter(has_lost).map(|touch| (*origin, &touch.key)));
+        }
+        keys
+    }
+
+    /// Whether the decider wrote offset `byte` after a write that the follower made at `at_ms`, when
+    /// it had the decider's stream up to `seen`.
+    fn is_younger(&self, byte: u64, seen: u64, at_ms: u64) -> bool {
+        byte > seen && self.decider_wrote_ms(byte) > at_ms
+    }
+
+    /// Drops and saves the parts of a write that `is_lost` selects, or all of a write that cannot be
+    /// split. Returns the rest.
+    fn without(&mut self, write: &WriteCommand, end: u64, is_lost: impl Fn(&KeyTouch) -> bool) -> Option<WriteCommand> {
+        let lost = write.filter(&is_lost).unwrap_or_else(|| write.clone());
+        lost.keys().for_each(|key| self.drop_write(key, end));
+        self.orders.push(RelayOrder::Save(RelaySide::Follower, lost.args));
+        write.filter(|touch| !is_lost(touch))
+    }
+
     fn send_flight(&mut self, flight: &InFlightUnit) {
+        let lost_keys = self.lost_keys(flight);
         for item in &flight.items {
             let held_ms = self.held_since_ms(flight, item);
             match item {
                 OutgoingItem::Write(write, WriteOrigin::FormerDecider) if self.has_kept(flight, write) => {}
-                OutgoingItem::Write(write, WriteOrigin::Relay { basis, .. }) => {
-                    self.send_write(write, flight.end, *basis, held_ms)
+                OutgoingItem::Write(write, origin) => {
+                    let seen = match origin {
+                        WriteOrigin::Relay { basis, .. } => *basis,
+                        _ => flight.seen,
+                    };
+                    let is_lost = |touch: &KeyTouch| lost_keys.contains(&(*origin, &touch.key));
+                    if !write.touches.iter().any(is_lost) {
+                        self.send_write(write, flight.end, seen, held_ms);
+                    } else if let Some(rest) = self.without(write, flight.end, is_lost) {
+                        self.send_write(&rest, flight.end, seen, held_ms);
+                    }
                 }
-                OutgoingItem::Write(write, _) => self.send_write(write, flight.end, flight.seen, held_ms),
                 OutgoingItem::Expiry(key) if defects::is_on(Mutation::ExpiryPassedOn) => {
                     self.to_decider.push_write(&WriteCommand::deletion(key.clone()));
                 }
@@ -145,13 +212,10 @@ impl Relay {
     /// Forwards a write, except delayed parts that lose against newer decider writes. When it was
     /// made, the follower had the decider's stream up to offset `seen`.
     fn send_write(&mut self, write: &WriteCommand, end: u64, seen: u64, held_ms: Option<u64>) {
-        let Some(at_ms) =
-            held_ms.filter(|_| write.reach == WriteDependency::Own && !defects::is_on(Mutation::OlderWriteWins))
-        else {
+        let Some(at_ms) = held_ms.filter(|_| can_lose(write)) else {
             return self.pass_to_decider(write, end);
         };
-        let is_younger = |byte: u64| byte > seen && self.decider_wrote_ms(byte) > at_ms;
-        let replaces = |touch: &KeyTouch| matches!(touch.way, AccessKind::Replaces | AccessKind::Edits);
+        let is_younger = |byte: u64| self.is_younger(byte, seen, at_ms);
         let rivals = |touch: &KeyTouch| self.rivals.get(&touch.key, seen).filter(|_| replaces(touch));
         let is_late = |touch: &KeyTouch| rivals(touch).is_some_and(|rivals| is_younger(rivals.last_to(touch)));
         let first = &write.touches[0];

@@ -58,8 +58,28 @@ local function report_failure(name, first, last, why)
 end
 local decides = string.find(ARGV[2], ' decides ', 1, true)
 
+-- A full instance takes deletions from its clients, and so from the other region. It takes other writes up to 5 % above its limit:
+-- regions of equal size are full at the same time, and the deletions that free them wait behind the last writes.
+local function may_exceed_maxmemory()
+  local frees = ' DEL UNLINK HDEL SREM ZREM ZREMRANGEBYSCORE ZREMRANGEBYRANK ZREMRANGEBYLEX ZPOPMIN ZPOPMAX LPOP RPOP LREM LTRIM XDEL XTRIM PEXPIREAT '
+  local needs_memory = false
+  for _, form in ipairs(forms) do
+    needs_memory = needs_memory or form[2] ~= '' and not string.find(frees, ' ' .. string.upper(form[2]) .. ' ', 1, true)
+  end
+  if not needs_memory then return true end
+  local info = pcall('INFO', 'memory')
+  local function field(name) return tonumber(type(info) == 'string' and string.match(info, '\n' .. name .. ':(%d+)')) or 0 end
+  return field('used_memory') - field('mem_not_counted_for_evict') < 1.05 * field('maxmemory')
+end
+
 -- The first write: an instance that is full, or takes no writes, refuses here or not at all.
-call('SET', KEYS[1], ARGV[2])
+local first = pcall('SET', KEYS[1], ARGV[2])
+if first.err then
+  if not (string.find(first.err, '^OOM') and may_exceed_maxmemory()) then return first end
+  -- This write needs no memory, and Redis lets a script finish once it has written.
+  call('PERSIST', KEYS[1])
+  call('SET', KEYS[1], ARGV[2])
+end
 local at = 5
 for step = 1, #steps do
   local form = forms[steps[step]]

@@ -1,6 +1,7 @@
 #!lua flags=no-writes
 -- Returns 16 characters for each key, or none if it is absent. Equal values have different dumps if they were filled in another order.
--- ARGV: the most elements and bytes of a key whose members are read, and the keys. Of a larger key only the size counts.
+-- ARGV: the most elements and bytes of a key whose members are read, and the keys. Of a larger key only the size counts, and
+-- its digest begins with '#'.
 -- The digest of a HyperLogLog, or of a value of a module, says nothing of the value, and begins with '?'.
 local call, sha = redis.call, redis.sha1hex
 local counts = { hash = 'HLEN', list = 'LLEN', set = 'SCARD', zset = 'ZCARD', stream = 'XLEN', string = 'STRLEN' }
@@ -53,7 +54,8 @@ for at = 3, #ARGV do
   local kind = call('TYPE', key).ok
   local time = string.format(' %.0f ', call('PEXPIRETIME', key))
   local value = kind ~= 'none' and content(key, kind)
-  digests[at - 2] = value and string.sub(value == OPAQUE and '?' .. sha(kind .. time) or sha(kind .. time .. value), 1, 16) or ''
+  local prefix = type(value) == 'number' and '#' or ''
+  digests[at - 2] = value and string.sub(value == OPAQUE and '?' .. sha(kind .. time) or prefix .. sha(kind .. time .. value), 1, 16) or ''
   if room <= 0 then break end
 end
 return digests

@@ -150,6 +150,10 @@ pub struct JoinedReport {
     /// The latest compare request that all relays have completed.
     #[serde(skip_serializing_if = "is_default")]
     pub compared_order: u64,
+    /// Number of keys whose values the latest comparisons could not compare: big keys, HyperLogLogs
+    /// and values of modules.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skipped: u64,
     /// Number of keys that differed for no known reason and were repaired.
     pub defects: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -251,6 +255,7 @@ impl JoinedReport {
             (&mut self.conflicts_today, other.conflicts_today),
             (&mut self.unsettled, other.unsettled),
             (&mut self.held, other.held),
+            (&mut self.skipped, other.skipped),
             (&mut self.defects, other.defects),
         ] {
             *sum += more;

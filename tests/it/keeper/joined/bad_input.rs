@@ -125,6 +125,7 @@ fn orders_that_are_given_while_no_keeper_has_the_pair_are_carried_out_once() {
 fn a_big_key_that_differs_is_named_and_copied_on_request() {
     let Some(lab) = Lab::open() else { return };
     let regions = with_a_big_key_that_differs(&lab);
+    regions.expect(&["joined", "carts", "--compare"], 2, "some keys not settled");
     let writers = Writers::start(&regions, &[BJ, NJ]);
     regions.expect(&["joined", "carts", "--big", "--yes"], 0, "");
     assert_eq!(regions.call(NJ, &["HGET", "feed", "first"]).text(), "bj");

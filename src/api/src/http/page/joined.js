@@ -15,7 +15,9 @@ function behind(row) {
 
 function compared(row, now) {
   if (row.defects > 0) return state('bad', `${count(row.defects, 'key')} differed`);
-  return row['compared-at'] === null ? 'not yet' : `all keys equal, ${span(Math.max(0, now - row['compared-at']))} ago`;
+  if (row['compared-at'] === null) return 'not yet';
+  const settled = row.skipped > 0 ? `${count(row.skipped, 'key')} skipped, the others equal` : 'all keys equal';
+  return `${row.unsettled > 0 ? 'some keys not settled' : settled}, ${span(Math.max(0, now - row['compared-at']))} ago`;
 }
 
 export function joined(status, now) {

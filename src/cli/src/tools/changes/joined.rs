@@ -238,7 +238,14 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
     };
     let compared = |row: &JoinedRow| match (row.report.compared_at, row.report.defects) {
         (None, 0) => "not yet".to_owned(),
-        (Some(at), 0) => format!("all keys equal, {} ago", format_duration(now.0.saturating_sub(at.0))),
+        (Some(at), 0) => {
+            let result = match (row.report.unsettled, row.report.skipped) {
+                (0, 0) => "all keys equal".to_owned(),
+                (0, skipped) => format!("{} skipped, the others equal", count(skipped, "key")),
+                _ => "some keys not settled".to_owned(),
+            };
+            format!("{result}, {} ago", format_duration(now.0.saturating_sub(at.0)))
+        }
         (_, defects) => format!("{} differed", count(defects, "key")),
     };
     let columns: [Column<'_, JoinedRow>; 7] = [

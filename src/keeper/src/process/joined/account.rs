@@ -37,6 +37,8 @@ pub(super) struct PairStats {
     /// When all keys were last compared, and the number of the operator request that this
     /// satisfied.
     compared: (Option<Timestamp>, u64),
+    /// Number of keys whose values that comparison has skipped.
+    skipped: u64,
     /// Number of the last operator request to copy big keys.
     big_order: u64,
     /// How many more relays may attempt that request.
@@ -164,7 +166,10 @@ impl PairStats {
 
     pub(super) fn record_outdated(&mut self, mut new: SupersededWrites) {
         if let Some(place) = self.counted.lost.iter().position(|known| known.group == new.group) {
-            let known = self.counted.lost.swap_remove(place);
+            let mut known = self.counted.lost.swap_remove(place);
+            if known.at > new.at {
+                std::mem::swap(&mut known, &mut new);
+            }
             new.writes += known.writes;
             new.fault = new.fault.max(known.fault);
         }
@@ -180,8 +185,8 @@ impl PairStats {
         );
     }
 
-    pub(super) fn record_comparison(&mut self, order: u64, now: Timestamp) {
-        self.compared = (Some(now), order.max(self.compared.1));
+    pub(super) fn record_comparison(&mut self, order: u64, skipped: u64, now: Timestamp) {
+        (self.compared, self.skipped) = ((Some(now), order.max(self.compared.1)), skipped);
     }
 
     pub(super) fn compared_order(&self) -> u64 {
@@ -244,6 +249,7 @@ impl PairStats {
                 .insert(server(), format!("writes of the other region wait: {why}"));
         }
         (report.compared_at, report.compared_order) = self.compared;
+        report.skipped = self.skipped;
         report.merge(&self.counts(wall));
         report
     }

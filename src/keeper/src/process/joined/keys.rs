@@ -37,6 +37,8 @@ const SUSPECTS_MAX: usize = 1_000;
 const SETTLE: Duration = Duration::from_millis(1_200);
 /// Prefix of a digest that says nothing about the value.
 const OPAQUE: &[u8] = b"?";
+/// Prefix of a digest that covers only the size of a big key.
+const SIZE_ONLY: &[u8] = b"#";
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Scans a pair's keys alongside a running relay, for the initial sync and for comparisons.
@@ -69,11 +71,11 @@ impl KeyScanner<'_> {
             )
             .await;
             let order = wanted.borrow().compare;
-            tokio::select! {
+            let skipped = tokio::select! {
                 compared = Box::pin(self.compare(order > done)) => compared?,
                 _ = wanted.wait_for(|pair| pair.compare > order) => continue,
-            }
-            lock(self.session.account).record_comparison(order, clock.wall());
+            };
+            lock(self.session.account).record_comparison(order, skipped, clock.wall());
             rest_ms = COMPARE_INTERVAL_MS;
         }
     }
@@ -163,16 +165,21 @@ impl KeyScanner<'_> {
         Ok(())
     }
 
-    async fn compare(&self, is_hurried: bool) -> Result<(), RelayStopReason> {
+    /// Compares all keys, and returns the number of those whose values could not be compared.
+    async fn compare(&self, is_hurried: bool) -> Result<u64, RelayStopReason> {
         let count = if is_hurried { HURRIED_KEYS } else { COMPARED_KEYS };
         self.wait_for_turn(0, is_hurried).await;
-        let (mut both, mut suspects) = (self.connect().await?, Vec::new());
+        let (mut both, mut suspects, mut skipped) = (self.connect().await?, Vec::new(), 0);
         for side in 0..2 {
             let mut cursor = Some(arg(FIRST_CURSOR));
             while let Some(from) = cursor {
                 self.until(Relay::is_caught_up).await;
                 let (keys, next) = both[side].scan(&["SCAN"], &from, count).await?;
-                suspects.extend(differing(&mut both, &keys).await?);
+                let differs = |[own, other]: [&Bytes; 2]| {
+                    skipped += u64::from(side == 0 && (own.starts_with(OPAQUE) || own.starts_with(SIZE_ONLY)));
+                    own != other
+                };
+                suspects.extend(by_digests(&mut both, &keys, differs).await?);
                 if suspects.len() >= SUSPECTS_MAX {
                     self.look_again(&mut both, std::mem::take(&mut suspects)).await?;
                 }
@@ -180,7 +187,8 @@ impl KeyScanner<'_> {
                 cursor = next;
             }
         }
-        self.look_again(&mut both, suspects).await
+        self.look_again(&mut both, suspects).await?;
+        Ok(skipped)
     }
 
     async fn wait_for_turn(&self, keys: usize, is_hurried: bool) {
@@ -209,7 +217,7 @@ impl KeyScanner<'_> {
         lock(&self.shared.relay).watch(suspects.clone());
         self.shared.wakeup.notify_one();
         tokio::time::sleep(SETTLE).await;
-        let still = differing(both, &suspects).await?;
+        let still = by_digests(both, &suspects, |[own, other]| own != other).await?;
         lock(&self.shared.relay).probe_follower_stream();
         self.shared.wakeup.notify_one();
         tokio::time::sleep(SETTLE).await;
@@ -226,16 +234,12 @@ impl KeyScanner<'_> {
     }
 }
 
-async fn differing(both: &mut PrimaryPair, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
-    by_digests(both, keys, |[own, other]| own != other).await
-}
-
 /// Returns the keys for which `counts` accepts the digests from the decider and the follower. An
 /// absent key has an empty digest.
 async fn by_digests(
     both: &mut PrimaryPair,
     keys: &[Bytes],
-    counts: impl Fn([&Bytes; 2]) -> bool,
+    mut counts: impl FnMut([&Bytes; 2]) -> bool,
 ) -> Result<Vec<Bytes>, RelayStopReason> {
     let keys = Vec::from_iter(keys.iter().filter(|key| !is_relay_key(key)).cloned());
     let [decider, follower] = both;

@@ -1,11 +1,13 @@
 //! Saves writes that lost a conflict against newer ones, as commands for `redis-cli --pipe`, in one
 //! file per group and day.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::sync::Mutex;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::UNIX_EPOCH;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_io::lock;
@@ -15,6 +17,7 @@ use cfgserver_state::keepers::SupersededWrites;
 
 use super::super::{Keeper, folder_of};
 use super::account::PairStats;
+use super::streams::CommandSplitter;
 
 const ENDING: &str = "outdated";
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -64,12 +67,77 @@ fn append(path: &Path, bytes: &[u8], now: Timestamp) -> io::Result<()> {
 
 fn remove_old(folder: &Path, now: Timestamp) -> io::Result<()> {
     let (oldest, _) = Timestamp(now.0.saturating_sub(KEPT_DAYS * DAY_MS)).date_and_time();
+    let files = list(folder)?.into_values().flatten();
+    files
+        .filter(|file| file.date < oldest)
+        .try_for_each(|file| fs::remove_file(file.path))
+}
+
+/// A file of saved writes, as it was when the folder was listed.
+pub(super) struct SavedFile {
+    path: PathBuf,
+    date: String,
+    bytes: u64,
+    at: Timestamp,
+}
+
+/// The files of each group, by the group's name in file names.
+pub(super) type SavedFiles = BTreeMap<String, Vec<SavedFile>>;
+
+/// Lists the files of saved writes. Blocks.
+pub(super) fn list(folder: &Path) -> io::Result<SavedFiles> {
+    let mut files = SavedFiles::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if matches!(name.split('.').collect::<Vec<_>>().as_slice(), [_, date, ENDING] if **date < *oldest) {
-            fs::remove_file(entry.path())?;
+        // Another relay may have removed an old file meanwhile.
+        if let ([group, date, ENDING], Ok(metadata)) = (Vec::from_iter(name.split('.')).as_slice(), entry.metadata()) {
+            let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+            files.entry((*group).to_owned()).or_default().push(SavedFile {
+                path: entry.path(),
+                date: (*date).to_owned(),
+                bytes: metadata.len(),
+                at: Timestamp(modified.as_millis() as u64),
+            });
         }
     }
-    Ok(())
+    Ok(files)
+}
+
+/// Adds the writes that an earlier process of this keeper has saved to a pair's statistics.
+pub(super) async fn recall(
+    keeper: Arc<Keeper>,
+    group: GroupName,
+    files: Vec<SavedFile>,
+    account: Arc<Mutex<PairStats>>,
+) {
+    for file in files {
+        let mut saved = SupersededWrites {
+            group: group.to_string(),
+            at: file.at,
+            keeper: keeper.config.address.to_string(),
+            file: file.path.display().to_string(),
+            ..SupersededWrites::default()
+        };
+        match tokio::task::spawn_blocking(move || count_commands(&file)).await {
+            Ok(Ok(writes)) => saved.writes = writes,
+            Ok(Err(error)) if error.kind() != io::ErrorKind::NotFound => saved.fault = error.to_string(),
+            _ => continue,
+        }
+        lock(&account).record_outdated(saved);
+    }
+}
+
+fn count_commands(file: &SavedFile) -> io::Result<u64> {
+    let mut input = File::open(&file.path)?.take(file.bytes);
+    let (mut commands, mut buffer, mut count) = (CommandSplitter::after(0), vec![0; 64 << 10], 0);
+    loop {
+        let length = input.read(&mut buffer)?;
+        if length == 0 {
+            return Ok(count);
+        }
+        commands
+            .push(&buffer[..length], |_| count += 1)
+            .map_err(io::Error::other)?;
+    }
 }

@@ -1,6 +1,8 @@
 //! Reads the replication streams of joined groups: from any keeper for a relay, and from the local
 //! history for notes and checks.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use cfgserver_io::tls::Tls;
 use cfgserver_model::Address;
@@ -63,12 +65,19 @@ impl KeeperStream {
     /// Tries each of the side's keepers for the stream with replication ID `id`, starting after
     /// offset `behind`.
     pub(super) async fn open(side: &PairSide, id: &str, behind: u64, tls: &Tls) -> Result<Self, OpenStreamError> {
-        let mut fault = side
-            .keepers
-            .is_empty()
-            .then(|| format!("no keeper in {} is heard", side.region));
-        for &keeper in &side.keepers {
+        if side.keepers.is_empty() {
+            return Err(OpenStreamError::Fault(format!("no keeper in {} is heard", side.region)));
+        }
+        // For each keeper, why it could not answer with any password.
+        let mut faults = BTreeMap::<Address, Option<String>>::new();
+        // A keeper accepts any AUTH and checks it only at PSYNC, so the link's own fallback never applies.
+        let other = Some(&side.login.other_auth_pass).filter(|other| !other.is_empty());
+        let passwords = std::iter::once(&side.login.auth_pass).chain(other);
+        let attempts = passwords.flat_map(|password| side.keepers.iter().map(move |keeper| (password, *keeper)));
+        let attempts = Vec::from_iter(attempts);
+        for (password, keeper) in attempts {
             let mut target = InstanceTarget::new(keeper, &side.login).with_tls(tls);
+            target.connect_info.password = password.to_string();
             target.connect_info.renamed.clear();
             let opening = async {
                 let mut link = Link::connect(&target, REPLY_TIMEOUT).await?;
@@ -89,12 +98,16 @@ impl KeeperStream {
                     });
                 }
                 Ok(Ok(_)) => "it has another history".to_owned(),
-                Ok(Err(ResyncError::Gone)) => continue,
+                Ok(Err(ResyncError::Gone)) => {
+                    faults.insert(keeper, None);
+                    continue;
+                }
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no reply".to_owned(),
             };
-            fault.get_or_insert(format!("keeper {keeper}: {why}"));
+            faults.entry(keeper).or_insert(Some(format!("keeper {keeper}: {why}")));
         }
+        let fault = faults.into_values().flatten().next();
         Err(fault.map_or(OpenStreamError::Gone, OpenStreamError::Fault))
     }
 
