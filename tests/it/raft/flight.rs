@@ -12,7 +12,7 @@ use cfgserver_raft::consensus::RaftBootstrap;
 use cfgserver_raft::storage::Store;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::cluster::{Plan, TestNode, formed, leader, listen_again, reserve, until, until_true};
+use super::cluster::{Plan, TestNode, formed, leader, listen_again, reserve, until_true};
 
 /// Changes what comes by: in each request of one kind, the byte behind the first `needle` gets another bit.
 struct Tamper {
@@ -169,11 +169,9 @@ async fn a_snapshot_that_is_changed_on_its_way_is_refused() {
     let last = format!("group-{}", written - 1);
     until_true("it has caught up", || third.knows(&last)).await;
     nodes.push(third);
-    until("all have the same", || {
-        let (ours, theirs) = (nodes[0].handle.state(), nodes[2].handle.state());
-        (ours.revision() == theirs.revision()).then(|| assert_eq!(ours, theirs))
-    })
-    .await;
+    // Equal revisions are not enough: an entry that changes nothing else still advances the cluster time.
+    let same_state = || nodes[0].handle.state() == nodes[2].handle.state();
+    until_true("all have the same", same_state).await;
     end(nodes, &tamper).await;
 }
 
