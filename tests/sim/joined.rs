@@ -15,8 +15,10 @@
 //! 6. A side without its mark is never copied from.
 //! 7. A relay that was replaced changes nothing.
 //! 8. A list that clients rebuild in transactions has the elements of one of them.
+//! 9. The counter of a rate limiter, which its first hit gives a time, never outlives its window.
+//! 10. Users of a presence set whom only one side writes are there as that side left them.
 //!
-//! After a loss of data or notes, 4, 5 and 8 are not judged; after a second loss, 2 only for later writes.
+//! After a loss of data or notes, 4, 5, 8 and 10 are not judged; after a flush, 9; after a second loss, 2 only for later writes.
 
 mod clients;
 mod process;
@@ -54,6 +56,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
 
 const GOALS: &[&str] = &[
     "backlog: read a second time",
+    "big key: members listed",
     "big key: ordered",
     "decider: handed over",
     "filling: all keys listed",
@@ -62,6 +65,7 @@ const GOALS: &[&str] = &[
     "key: copied",
     "loss: first",
     "loss: further",
+    "mark: restored",
     "operator: asked",
     "restart: with all data",
     "write: lost against a younger one",

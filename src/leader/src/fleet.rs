@@ -42,7 +42,7 @@ pub use compare::{ValueVerdict, compare};
 pub use form::{InitialTopology, infer_topology};
 pub use groups::{groups_to_create, may_be_in_file};
 pub use instances::instances_to_join;
-pub use joined::{JoinedInstance, instances_to_be_joined};
+pub use joined::{JoinedInstance, instances_to_be_joined, lacks_keeper};
 pub use known::KnownFleet;
 pub use plan::{FleetPlan, FleetPlanInput, FleetPlanLine, FleetRefusal, KeptDrift, PendingInstanceChange, plan};
 pub use present::current_fleet;

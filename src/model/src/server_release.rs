@@ -113,6 +113,21 @@ impl ServerRelease {
         self.is_at_least((8, 2), (8, 0))
     }
 
+    /// Whether the fields of a hash can have a time to live.
+    pub fn has_field_expiry(&self) -> bool {
+        self.is_at_least((7, 4), (9, 0))
+    }
+
+    /// Whether the instance has `CLIENT NO-TOUCH`.
+    pub fn has_no_touch(&self) -> bool {
+        self.is_at_least((7, 2), (0, 0))
+    }
+
+    /// Whether `EXPIRE` with a time in the past raises the event `expired`, not `del`.
+    pub fn reports_past_times_as_expiry(&self) -> bool {
+        self.product == Product::Valkey
+    }
+
     pub fn has_functions(&self) -> bool {
         self.is_at_least((7, 0), (0, 0))
     }

@@ -8,10 +8,12 @@
 
 mod effect;
 mod replay;
+mod score;
 mod write;
 
 pub use effect::CommandEffect;
 pub use replay::client_form;
+pub use score::Score;
 pub use write::{
     ARGS_MAX, AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency, is_replicated_hincrbyfloat,
 };

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::resp::request;
-use cfgserver_model::writes::is_replicated_hincrbyfloat;
+use cfgserver_model::writes::{MemberType, is_replicated_hincrbyfloat};
 
 use super::mark::{BatchStamp, RelayMark};
+use super::signal::KeyExpiry;
 
 /// Runs the steps of a [`Batch`].
 pub const APPLY_SCRIPT: &str = include_str!("scripts/apply.lua");
@@ -19,6 +20,12 @@ pub const COPY_SCRIPT: &str = concat!(
     include_str!("scripts/size.lua"),
     include_str!("scripts/copy.lua")
 );
+/// Lua script that reads the members named in a [`CopyRequest`].
+pub const MEMBERS_SCRIPT: &str = include_str!("scripts/members.lua");
+/// Lua script that executes an [`ExpiryLookup`].
+pub const LOOKUP_SCRIPT: &str = include_str!("scripts/lookup.lua");
+/// Lua script that restores an evicted mark.
+pub const RESTORE_MARK_SCRIPT: &str = include_str!("scripts/restore_mark.lua");
 /// Lua script that counts big keys.
 pub const COUNT_BIG_KEYS_SCRIPT: &str = concat!(
     "#!lua flags=no-writes\n",
@@ -31,10 +38,10 @@ pub const DIGEST_SCRIPT: &str = include_str!("scripts/digest.lua");
 /// Lua script that lists the commands a relay needs but the instance's ACL user may not run.
 pub const PERMISSIONS_SCRIPT: &str = include_str!("scripts/permissions.lua");
 
-/// A key with more elements is not copied automatically: `DUMP` and `RESTORE` would block both
+/// A key with more elements is not copied in one piece: `DUMP` and `RESTORE` would block both
 /// primaries.
 pub const BIG_ELEMENTS: u64 = 10_000;
-/// A key with more bytes is not copied automatically.
+/// A key with more bytes is not copied in one piece.
 pub const BIG_BYTES: u64 = 1 << 20;
 
 /// Returns the leading `EVAL` args for a script that takes the big-key thresholds. The caller
@@ -51,15 +58,42 @@ pub enum BatchStep {
     /// Like `Run`, for a command that sets an expiry time. If that time has passed, the key is
     /// reported as gone.
     RunWithExpiry(Vec<Bytes>),
+    /// Like `Run`, for a partial write to a key that has this expiry time on the other side. A key
+    /// that the write creates inherits the time; if that has passed, the key is reported as gone
+    /// instead. If the time is unknown, a missing key is reported as diverged.
+    RunPartial(Vec<Bytes>, Option<KeyExpiry>),
+    /// Like `Run`, for a `DEL` or a removal of members. Reports the expiry times of removed keys.
+    RunRemoval(Vec<Bytes>),
     /// Checks a key that has expired on the other side. If it still exists here, it is reported as
     /// diverged.
     Probe(Bytes),
     /// Handles a key that expired on the decider at this stream offset. The key is sent back to the
-    /// decider if it has TTL left, and deleted otherwise.
+    /// decider if it has TTL left, and reported as diverged if it has no TTL.
     Expire(Bytes, u64),
-    /// Like `Expire`, for a key that clients have written meanwhile: it is sent back as it is, even
-    /// if it no longer exists.
+    /// Like `Expire`, for a key that clients have written meanwhile: it is sent back as it is.
     SendBack(Bytes, u64),
+    /// Handles a key that the other side has evicted at this stream offset. If it is in use here and
+    /// `may_return`, it is sent back. Otherwise it is deleted, unless it is a string and there is room.
+    Evict { key: Bytes, basis: u64, may_return: bool },
+    /// Does for fields of the hash with this key what the other steps do for keys.
+    Fields(FieldStep, Bytes, Vec<Bytes>),
+}
+
+/// What a [`BatchStep::Fields`] does with each field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FieldStep {
+    /// Follows a write of their expiry time: those that are missing are reported as gone.
+    Check,
+    Probe,
+    Expire(u64),
+    SendBack(u64),
+}
+
+/// A request to publish the expiry times of keys into the stream, appended to `prefix`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpiryLookup {
+    pub prefix: Bytes,
+    pub keys: Vec<Bytes>,
 }
 
 /// Steps that run in one transaction with their mark.
@@ -79,6 +113,15 @@ pub struct CopyRequest {
     pub keys: Vec<Bytes>,
     /// Whether big keys are copied too.
     pub includes_big: bool,
+    /// If set, only these members of the single key are read, which must have this type.
+    pub members: Option<(MemberType, Vec<Bytes>)>,
+}
+
+/// The value of a hash field, the score of a sorted set's member, or nothing for a set's member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberValue {
+    pub value: Bytes,
+    pub expiry: KeyExpiry,
 }
 
 /// The value of a key on the decider, read at a fence in its stream.
@@ -93,8 +136,20 @@ pub enum KeyDump {
     Big {
         elements: u64,
         bytes: u64,
+        /// The type of a key whose members can be copied separately.
+        kind: Option<MemberType>,
     },
+    /// The requested members in their order, and the key's expiry time.
+    Members(Vec<Option<MemberValue>>, KeyExpiry),
 }
+
+/// The types whose members can be copied separately, with their names in Redis and the commands
+/// that scan them.
+pub const MEMBER_TYPES: [(MemberType, &str, &str); 3] = [
+    (MemberType::Hash, "hash", "HSCAN"),
+    (MemberType::Set, "set", "SSCAN"),
+    (MemberType::SortedSet, "zset", "ZSCAN"),
+];
 
 impl KeyDump {
     /// Returns the `DEL` or `RESTORE` command that gives `key` this value. `None` for a big key.
@@ -113,7 +168,7 @@ impl KeyDump {
                     word("ABSTTL"),
                 ])
             }
-            Self::Big { .. } => None,
+            Self::Big { .. } | Self::Members(..) => None,
         }
     }
 }
@@ -122,27 +177,55 @@ impl BatchStep {
     /// Returns the approximate size of the step on the wire.
     pub fn bytes(&self) -> usize {
         const EACH_WORD: usize = 8;
+        let size = |words: &[Bytes]| words.iter().map(|word| word.len() + EACH_WORD).sum::<usize>();
         match self {
-            Self::Run(words) | Self::RunWithExpiry(words) => words.iter().map(|word| word.len() + EACH_WORD).sum(),
-            Self::Probe(key) | Self::Expire(key, _) | Self::SendBack(key, _) => key.len() + 3 * EACH_WORD,
+            Self::Run(words) | Self::RunWithExpiry(words) | Self::RunRemoval(words) => size(words),
+            Self::RunPartial(words, _) => size(words) + 3 * EACH_WORD,
+            Self::Probe(key) | Self::Expire(key, _) | Self::SendBack(key, _) | Self::Evict { key, .. } => {
+                key.len() + 3 * EACH_WORD
+            }
+            Self::Fields(_, key, fields) => key.len() + 3 * EACH_WORD + size(fields),
         }
     }
 
     /// Appends the step's args, except the command name, to the script arguments.
     fn put(self, arguments: &mut Vec<Bytes>) -> StepShape {
         let with_basis = |key, basis: u64| vec![Bytes::new(), key, basis.to_string().into()];
+        let mut last = None;
         let (way, words) = match self {
-            Self::Run(words) if is_replicated_hincrbyfloat(&words) => ("field", words),
             Self::Run(words) => ("run", words),
             Self::RunWithExpiry(words) => ("timed", words),
+            Self::RunPartial(words, expiry) => {
+                last = Some(expiry.map_or(0, |expiry| expiry.0).to_string().into());
+                ("partial", words)
+            }
+            Self::RunRemoval(words) => ("removal", words),
             Self::Probe(key) => ("probe", vec![Bytes::new(), key]),
             Self::Expire(key, basis) => ("expire", with_basis(key, basis)),
             Self::SendBack(key, basis) => ("give back", with_basis(key, basis)),
+            Self::Evict { key, basis, may_return } => {
+                (if may_return { "evict" } else { "drop" }, with_basis(key, basis))
+            }
+            Self::Fields(step, key, fields) => {
+                let (way, basis) = match step {
+                    FieldStep::Check => ("check fields", 0),
+                    FieldStep::Probe => ("probe fields", 0),
+                    FieldStep::Expire(basis) => ("expire fields", basis),
+                    FieldStep::SendBack(basis) => ("give back fields", basis),
+                };
+                (way, [with_basis(key, basis), fields].concat())
+            }
         };
+        let is_float = is_replicated_hincrbyfloat(&words);
         let mut rest = words.into_iter();
         let (name, words) = (rest.next().unwrap_or_default(), rest.len());
-        arguments.extend(rest);
-        StepShape { words, name, way }
+        arguments.extend(rest.chain(last));
+        StepShape {
+            words,
+            name,
+            way,
+            is_float,
+        }
     }
 }
 
@@ -178,6 +261,7 @@ impl Batch {
                     String::from_utf8_lossy(&form.name).into_owned(),
                     form.words,
                     place,
+                    u8::from(form.is_float),
                 ));
                 forms.len()
             }));
@@ -194,6 +278,8 @@ struct StepShape {
     words: usize,
     name: Bytes,
     way: &'static str,
+    /// Whether this is a replicated `HINCRBYFLOAT`, which an older release can run as `HSET`.
+    is_float: bool,
 }
 
 #[cfg(test)]
@@ -208,6 +294,7 @@ mod tests {
             BatchStep::RunWithExpiry(words("SET b 2 PXAT 5")),
             BatchStep::Expire("c".into(), 70),
             BatchStep::Run(words("SET d 3")),
+            BatchStep::RunPartial(words("INCR n"), Some(KeyExpiry(9))),
             BatchStep::Run(words("HSETEX e KEEPTTL FIELDS 1 f 1.5")),
         ];
         let (behind, mark) = Default::default();
@@ -217,11 +304,11 @@ mod tests {
             steps,
         }
         .arguments(0);
-        let forms = r#"["run","SET",2,5],["timed","SET",4,7],["expire","",2,11],["field","HSETEX",6,15]"#;
-        assert_eq!(arguments[3], format!("[[{forms}],[1,2,3,1,4]]"));
+        let forms = r#"["run","SET",2,5,0],["timed","SET",4,7,0],["expire","",2,11,0],["partial","INCR",1,15,0],["run","HSETEX",6,17,1]"#;
+        assert_eq!(arguments[3], format!("[[{forms}],[1,2,3,1,4,5]]"));
         assert_eq!(
             arguments[4..],
-            words("a 1 b 2 PXAT 5 c 70 d 3 e KEEPTTL FIELDS 1 f 1.5")
+            words("a 1 b 2 PXAT 5 c 70 d 3 n 9 e KEEPTTL FIELDS 1 f 1.5")
         );
     }
 }

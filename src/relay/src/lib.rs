@@ -32,13 +32,14 @@ mod units;
 
 pub use batch::{
     APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, Batch, BatchStep, CLAIM_SCRIPT, COPY_SCRIPT, COUNT_BIG_KEYS_SCRIPT,
-    CopyRequest, DIGEST_SCRIPT, KeyDump, PERMISSIONS_SCRIPT, script_with_limits,
+    CopyRequest, DIGEST_SCRIPT, ExpiryLookup, FieldStep, KeyDump, LOOKUP_SCRIPT, MEMBER_TYPES, MEMBERS_SCRIPT,
+    MemberValue, PERMISSIONS_SCRIPT, RESTORE_MARK_SCRIPT, script_with_limits,
 };
 pub use mark::{BatchStamp, FillMode, MARK_PREFIX, RelayMark, UNSETTLED_SET_KEY, is_relay_key};
-pub use noter::{NOTE_INTERVAL_MS, StreamAnnotator, has_expired_events};
+pub use noter::{KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes, has_expired_events, with_key_events};
 pub use relay::{BigKey, Conflict, Relay, RelayCounters, RelayExit, RelayLimits, RelayOrder, RelaySide};
 pub use row::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
-pub use signal::{RelaySignal, SIGNAL_CHANNEL, StreamNote};
+pub use signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};
 pub use start::{DesiredRoles, ObservedSide, StartPlan, UndecidedError};
-pub use unfit::{BIG_KEYS_REASON, incompatibility};
+pub use unfit::{BIG_KEYS_REASON, incompatibilities};
 pub use units::{StreamItem, StreamUnit, UnitAssembler};

@@ -12,23 +12,28 @@
 
 mod copies;
 mod decider;
+mod expiries;
 mod flights;
+mod lookups;
+mod members;
 mod outbox;
 mod scout;
 mod sender;
 mod unsettled;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_state::keepers::ReplicationIds;
-use flights::InFlightQueue;
+use flights::{InFlightQueue, InFlightUnit};
+use lookups::ExpiryTimes;
 use outbox::Outbox;
 use scout::{PartlyLostBatch, UnitClassifier};
 use unsettled::UnsettledKeys;
 pub use unsettled::{BigKey, Conflict};
 
-use super::batch::{Batch, CopyRequest, KeyDump};
+use super::batch::{Batch, CopyRequest, ExpiryLookup, KeyDump};
 use super::mark::{FillMode, RelayMark};
 use super::signal::RelaySignal;
 use super::start::StartPlan;
@@ -57,6 +62,8 @@ pub enum RelayOrder {
     Apply(RelaySide, Batch),
     /// Reads key values on the decider.
     RequestCopies(CopyRequest),
+    /// Reads expiry times on the follower. The answer arrives in its stream.
+    LookUp(ExpiryLookup),
     /// Saves a write that lost against a newer one or failed on the decider. Must finish before
     /// later orders are executed.
     Save(RelaySide, Vec<Bytes>),
@@ -132,6 +139,8 @@ pub struct Relay {
     scouted: u64,
     began_at: Option<u64>,
     scout: UnitClassifier,
+    /// Offset at which the follower was last flushed.
+    emptied_at: u64,
     /// Age of the last note when it was read, and the time of that read.
     scout_lag: (u64, u64),
     flights: InFlightQueue,
@@ -143,8 +152,14 @@ pub struct Relay {
     /// decider's stream.
     sent: u64,
     echoed: u64,
-    /// Classifies the writes that were evicted from memory and are read again.
-    backlog: UnitClassifier,
+    /// Offset up to which the follower had the decider's stream at `sent`.
+    sent_seen: u64,
+    /// Unsent units that were evicted from memory and have been read again, and their size.
+    reread: VecDeque<Arc<InFlightUnit>>,
+    reread_bytes: usize,
+    times: ExpiryTimes,
+    /// Limits how many evicted keys are sent back.
+    return_credits: i64,
     /// Delayed overwriting writes that are now in flight.
     sent_old: WriteIndex,
     /// Writes that an earlier relay has sent or dropped.
@@ -173,9 +188,10 @@ pub struct Relay {
 
     unsettled: UnsettledKeys,
     /// Open copy requests by number, with their values once these have arrived.
-    questions: BTreeMap<u64, (Vec<Bytes>, Option<Vec<KeyDump>>)>,
+    questions: BTreeMap<u64, (CopyRequest, Option<Vec<KeyDump>>)>,
     /// Number and time of the last copy request.
     asked: (u64, u64),
+    asked_members_ms: u64,
     /// Number of the last copy request for a big key. `big_answered_ms` is when it was answered.
     big_question: u64,
     big_answered_ms: u64,
@@ -203,6 +219,7 @@ impl Relay {
             counts: RelayCounters::default(),
             scouted: follower.confirmed,
             began_at: None,
+            emptied_at: 0,
             scout: UnitClassifier::new(decider.confirmed),
             scout_lag: (0, 0),
             flights: InFlightQueue::default(),
@@ -210,7 +227,11 @@ impl Relay {
             straddled: None,
             sent: decider.applied,
             echoed: follower.confirmed,
-            backlog: UnitClassifier::new(decider.confirmed),
+            sent_seen: decider.confirmed,
+            reread: VecDeque::new(),
+            reread_bytes: 0,
+            times: ExpiryTimes::default(),
+            return_credits: expiries::RETURN_CREDITS_MAX,
             sent_old: WriteIndex::default(),
             sent_before: WriteIndex::default(),
             read_behind: start.read_after[start.decider],
@@ -227,6 +248,7 @@ impl Relay {
             unsettled: UnsettledKeys::new(names),
             questions: BTreeMap::new(),
             asked: (0, 0),
+            asked_members_ms: 0,
             big_question: 0,
             big_answered_ms: 0,
             watched: BTreeSet::new(),
@@ -316,6 +338,11 @@ impl Relay {
         std::mem::take(&mut self.counts)
     }
 
+    /// Returns the epoch of the marks, which a request to fill or to flush raises.
+    pub fn epoch(&self) -> u64 {
+        self.first[0].epoch
+    }
+
     pub fn filling(&self) -> FillMode {
         self.to_follower.mark.filling
     }
@@ -381,7 +408,7 @@ impl Relay {
     /// restart.
     fn hand_over(&mut self) {
         let is_settled = self.unsettled.is_empty() && self.filling() == FillMode::No;
-        if self.hands_over && is_settled && self.is_current() && !self.has_unsent() && !self.flights.is_spilled() {
+        if self.hands_over && is_settled && self.is_current() && !self.has_backlog() && !self.flights.is_spilled() {
             let mark = &mut self.to_follower.mark;
             (mark.term, mark.is_decider) = (mark.term + 1, true);
             self.flush_to_follower();
@@ -399,7 +426,7 @@ impl Relay {
         }
         // No write that is still to be sent was made before the follower had these bytes.
         let seen = match self.has_unsent() || self.flights.is_spilled() {
-            true => self.backlog.seen,
+            true => self.sent_seen,
             false => self.judged.min(self.scout.seen),
         };
         self.rivals.sweep(seen);

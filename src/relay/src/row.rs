@@ -32,6 +32,8 @@ pub enum JoinedAction {
     /// Read the pools' streams for this many milliseconds, and count the commands that are unsafe
     /// in joined pools.
     Check(u64),
+    /// Delete all keys of both pools.
+    Flush,
 }
 
 /// The reply to `CFG JOINED`.
@@ -57,6 +59,9 @@ pub struct JoinedRow {
     /// The pending request to compare all keys; 0 if there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub compare_order: u64,
+    /// The pending request to flush both pools; 0 if there is none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub flush_order: u64,
     /// The keepers that run relays for these pools. If there are none, the report is empty.
     pub keepers: Vec<String>,
     #[serde(flatten)]
@@ -74,6 +79,7 @@ impl JoinedRow {
                 regions: order.map(|side| joined.regions[side].clone()),
                 pairs: state.pairs_of(joined).len() as u64,
                 compare_order: joined.compare,
+                flush_order: joined.flush,
                 ..Self::default()
             }
         });

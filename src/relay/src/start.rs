@@ -6,6 +6,7 @@
 //! | both marks, both histories | resume where the last relay stopped |
 //! | a mark refers to offsets lost in a failover | resume where the new history begins |
 //! | one side has no mark | that side follows and is filled; it is never copied from |
+//! | an operator has asked to empty both sides | both are emptied with their first marks, then as without marks |
 //! | no marks | fill the side that an operator has named, or an empty one |
 //! | writes of one side cannot be read any more | that side decides, receives the other side's writes, and fills it |
 //! | that side has also gone back in time, or it is true of both | the region that has taken over fills the other; otherwise an operator is asked |
@@ -40,6 +41,8 @@ pub struct DesiredRoles {
     /// The side to overwrite if no mark proves either side complete, and the epoch of that request,
     /// which is executed only once.
     pub fill: Option<(usize, u64)>,
+    /// The epoch of a request to empty both sides, which is executed only once; 0 if there is none.
+    pub flush: u64,
 }
 
 /// Neither side is known to have all data, so an operator must choose which one to overwrite.
@@ -60,6 +63,8 @@ pub struct StartPlan {
     /// The first marks are written after this time. A partition can put seconds between them and
     /// the relay's first step.
     pub planned_ms: u64,
+    /// Whether each side is emptied together with its first mark.
+    pub flushes: bool,
 }
 
 /// Returns the highest offset, at most `offset`, that a side shares with history `id`. `None` if
@@ -109,6 +114,7 @@ impl StartPlan {
         // A failover can bring back a mark from before an order to fill.
         let epochs = sides.iter().flat_map(|side| &side.mark).map(|mark| mark.epoch);
         let epoch = epochs.fold(wish.epoch, u64::max);
+        let (flushes, epoch) = (wish.flush > epoch, epoch.max(wish.flush));
         let marks = [0, 1].map(|at| sides[at].mark.as_ref().filter(|mark| mark.epoch == epoch));
         let highest = |of: fn(&RelayMark) -> u64| marks.iter().flatten().map(|mark| of(mark)).max().unwrap_or(0);
         let (mut term, mut fills) = (highest(|mark| mark.term), highest(|mark| mark.fill_generation));
@@ -136,6 +142,7 @@ impl StartPlan {
         });
         let decider = match by_marks {
             Some(decider) => decider,
+            None if flushes => wish.decider,
             None => match wish.fill.filter(|(_, epoch)| *epoch > highest(|mark| mark.epoch)) {
                 Some((filled, epoch)) if epoch <= wish.epoch => 1 - filled,
                 Some((_, epoch)) => return Self::plan(sides, DesiredRoles { epoch, ..wish }, relay, now_ms),
@@ -184,7 +191,7 @@ impl StartPlan {
             {
                 FillMode::No
             }
-            _ if sides[follower].is_empty => FillMode::Yes,
+            _ if sides[follower].is_empty || flushes => FillMode::Yes,
             // The former decider has the better values of these keys.
             _ if sides[decider].has_unsettled_keys && marks[follower].is_some() => FillMode::Saving,
             (ResumePoint::After(_), ResumePoint::After(_) | ResumePoint::Gone) => FillMode::Yes,
@@ -210,6 +217,7 @@ impl StartPlan {
             read_after: behind,
             ids,
             planned_ms: now_ms,
+            flushes,
         })
     }
 }
@@ -272,6 +280,7 @@ mod tests {
                 epoch: 0,
                 decider,
                 fill,
+                flush: 0,
             };
             assert_eq!(source(events, wish(0, None)), alone, "row {row}");
             assert_eq!(source(events, wish(1, None)), Some(after_takeover), "row {row}");

@@ -1,9 +1,10 @@
 //! Per-key index of the stream offsets at which each part of a key was last written. Queries pass
 //! the offset after which writes count, so nothing has to be removed when writes are confirmed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency};
+use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, MemberType, Score, WriteCommand, WriteDependency};
 use smallvec::SmallVec;
 
 /// Minimum number of additions before a sweep.
@@ -17,7 +18,53 @@ pub(super) type InlineName = SmallVec<[u8; 32]>;
 struct Member {
     replaced: u64,
     added: u64,
+    removed: u64,
+    /// A write that commutes with no other write to the member.
+    ordered: u64,
     last: u64,
+}
+
+/// Stream offsets of the last removals of a key, even if it was written again. 0 means none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Removals {
+    pub(super) any: u64,
+    /// A removal because the key's own time had passed.
+    pub(super) timed_out: u64,
+}
+
+impl Removals {
+    pub(super) fn record(&mut self, end: u64, has_timed_out: bool) {
+        self.any = end;
+        if has_timed_out {
+            self.timed_out = end;
+        }
+    }
+}
+
+/// Finds the greatest value among those recorded after an offset. Offsets ascend and values descend.
+#[derive(Debug)]
+struct Greatest<T>(Vec<(u64, T)>);
+
+impl<T> Default for Greatest<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: Copy + Ord> Greatest<T> {
+    fn add(&mut self, end: u64, value: T) {
+        self.0.truncate(self.0.partition_point(|(_, other)| *other > value));
+        self.0.push((end, value));
+    }
+
+    fn after(&self, since: u64) -> Option<T> {
+        let first = self.0.partition_point(|(end, _)| *end <= since);
+        self.0.get(first).map(|(_, value)| *value)
+    }
+
+    fn forget_until(&mut self, since: u64) {
+        self.0.retain(|(end, _)| *end > since);
+    }
 }
 
 /// Stream offsets of the last writes to one key, by kind of write. 0 means none.
@@ -29,7 +76,11 @@ pub(super) struct KeyWrites {
     pub(super) value: u64,
     pub(super) time: u64,
     pub(super) deleted: u64,
+    /// An expiry or an eviction.
     pub(super) expired: u64,
+    pub(super) removals: Removals,
+    /// A step that may make the follower send the key, or fields of it, back.
+    pub(super) may_return: u64,
     /// An expiry that was not forwarded.
     pub(super) held_expiry: u64,
     /// A write that sent the key back to the decider after it expired there.
@@ -45,8 +96,14 @@ pub(super) struct KeyWrites {
     /// A write that replaces the whole key only if it exists.
     edited: u64,
     /// A write that commutes with no other write.
-    ordered: u64,
+    pub(super) ordered: u64,
+    /// A change of the expiry time that depends on the previous one.
+    time_edited: u64,
     kinds: [u64; 4],
+    /// The scores given to members of a sorted set; `None` is an unknown one.
+    lowest_score: Greatest<Reverse<Option<Score>>>,
+    /// The upper bounds of removed score ranges.
+    removed_scores: Greatest<Option<Score>>,
     members: BTreeMap<InlineName, Member>,
 }
 
@@ -57,38 +114,74 @@ pub(super) enum WriteOverlap {
     Independent,
     /// The in-flight writes overwrite everything that this write changes.
     Covered,
+    /// The order matters only for the member or the expiry time that this write names.
+    PartConflict,
     Conflict,
+}
+
+impl WriteOverlap {
+    pub(super) fn is_conflict(self) -> bool {
+        self >= Self::PartConflict
+    }
 }
 
 impl KeyWrites {
     /// Classifies how `touch` overlaps the writes after offset `since`.
     pub(super) fn overlap(&self, touch: &KeyTouch, since: u64) -> WriteOverlap {
         let is = |byte: u64| byte > since;
-        let is_any = is(self.written) || is(self.ordered);
-        let is_ordered = is(self.ordered) || is(self.expired);
         if is(self.replaced) && !is(self.linked) && !is(self.doubtful) {
             return WriteOverlap::Covered;
         }
+        let is_any = is(self.written) || is(self.ordered);
+        let is_ordered = is(self.ordered) || is(self.expired);
+        let has_other_kind = |kind: MemberType| {
+            let mut kinds = self.kinds.iter().enumerate();
+            kinds.any(|(other, last)| other != kind as usize && is(*last))
+        };
         let (is_conflict, is_covered) = match (&touch.part, touch.way) {
-            (KeyPart::Whole, AccessKind::Replaces) => (is_any, false),
-            (KeyPart::Time, AccessKind::Replaces) => (is_ordered || is(self.replaced), is(self.time_replaced)),
-            (KeyPart::Member(kind, name), AccessKind::Replaces | AccessKind::Adds) => {
-                let member = self.members.get(&name[..]).copied().unwrap_or_default();
-                let mut kinds = self.kinds.iter().enumerate();
-                let has_other_kind = kinds.any(|(other, last)| other != *kind as usize && is(*last));
-                let meets_sum = touch.way == AccessKind::Replaces && is(member.added) && !is(member.replaced);
-                (
-                    is_ordered || is(self.replaced) || has_other_kind || meets_sum,
-                    is(member.replaced),
-                )
+            (KeyPart::Whole, AccessKind::Replaces) if is_any => return WriteOverlap::Conflict,
+            (KeyPart::Whole, AccessKind::Replaces) => (false, false),
+            (KeyPart::Whole, _) if is_any => return WriteOverlap::Conflict,
+            _ if is_ordered || is(self.replaced) => return WriteOverlap::Conflict,
+            (KeyPart::Whole, _) => (false, false),
+            (KeyPart::Time, AccessKind::Replaces) => (is(self.time_edited), is(self.time_replaced)),
+            (KeyPart::Time, _) => (is(self.time), false),
+            (KeyPart::Scores, _) => {
+                let lowest = self.lowest_score.after(since);
+                if has_other_kind(MemberType::SortedSet) || lowest.is_some_and(|Reverse(score)| score <= touch.score) {
+                    return WriteOverlap::Conflict;
+                }
+                (false, false)
             }
-            _ => (is_any || is(self.expired), false),
+            (KeyPart::Member(kind, _), _) if has_other_kind(*kind) => return WriteOverlap::Conflict,
+            (KeyPart::Member(_, name), way) => {
+                let member = self.members.get(&name[..]).copied().unwrap_or_default();
+                let is_swept = way != AccessKind::Removes && self.may_remove_score(touch.score, since);
+                let is_covered = is(member.replaced) && !matches!(way, AccessKind::Edits | AccessKind::Changes);
+                let other_ways = match way {
+                    AccessKind::Adds => member.removed.max(member.ordered),
+                    AccessKind::Removes => member.added.max(member.ordered),
+                    _ => member.last,
+                };
+                ((is_swept || is(other_ways)) && !is_covered, is_covered)
+            }
         };
         match (is_conflict, is_covered) {
-            (true, _) => WriteOverlap::Conflict,
+            (true, _) => WriteOverlap::PartConflict,
             (false, true) => WriteOverlap::Covered,
             (false, false) => WriteOverlap::Independent,
         }
+    }
+
+    /// Whether a write after offset `since` removes a range of scores that may contain `score`.
+    pub(super) fn may_remove_score(&self, score: Option<Score>, since: u64) -> bool {
+        self.removed_scores.after(since).is_some_and(|highest| score <= highest)
+    }
+
+    /// Whether the writes after offset `since` may remove by score what they have added.
+    pub(super) fn has_low_scores(&self, since: u64) -> bool {
+        let lowest = self.lowest_score.after(since);
+        lowest.is_some_and(|Reverse(score)| self.may_remove_score(score, since))
     }
 
     /// Returns the offset of the last write to the part that `touch` would replace. Changing only
@@ -97,6 +190,7 @@ impl KeyWrites {
         match &touch.part {
             KeyPart::Whole => self.value,
             KeyPart::Time => self.time.max(self.replaced),
+            KeyPart::Scores => self.replaced,
             KeyPart::Member(kind, name) => {
                 let member = self.members.get(&name[..]).map_or(0, |member| member.last);
                 // A command such as `ZREMRANGEBYSCORE` is no write to the members that it has not met.
@@ -110,19 +204,23 @@ impl KeyWrites {
     pub(super) fn overwrites(&self, touch: &KeyTouch, since: u64) -> bool {
         match touch.way {
             AccessKind::Reads => false,
-            AccessKind::Replaces | AccessKind::Edits if touch.part == KeyPart::Whole => self.written > since,
+            _ if touch.overwrites() && touch.part == KeyPart::Whole => self.written > since,
             _ => self.last_to(touch) > since && (touch.part != KeyPart::Whole || self.replaced > since),
         }
     }
 
     fn add(&mut self, touch: &KeyTouch, end: u64) {
-        if !matches!(touch.way, AccessKind::Replaces | AccessKind::Adds) {
+        if touch.part == KeyPart::Whole && touch.way != AccessKind::Replaces {
             self.ordered = end;
         }
         match (&touch.part, touch.way) {
             (_, AccessKind::Reads) => return,
             (KeyPart::Time, AccessKind::Replaces) => (self.time, self.time_replaced) = (end, end),
-            (KeyPart::Time, _) => self.time = end,
+            (KeyPart::Time, _) => (self.time, self.time_edited) = (end, end),
+            (KeyPart::Scores, _) => {
+                (self.value, self.kinds[MemberType::SortedSet as usize]) = (end, end);
+                self.removed_scores.add(end, touch.score);
+            }
             (KeyPart::Whole, AccessKind::Replaces) => (self.value, self.replaced) = (end, end),
             (KeyPart::Whole, AccessKind::Edits) => (self.value, self.edited) = (end, end),
             (KeyPart::Whole, _) => (self.value, self.changed) = (end, end),
@@ -133,7 +231,11 @@ impl KeyWrites {
                 match way {
                     AccessKind::Replaces => member.replaced = end,
                     AccessKind::Adds => member.added = end,
-                    _ => {}
+                    AccessKind::Removes => member.removed = end,
+                    _ => member.ordered = end,
+                }
+                if *kind == MemberType::SortedSet && way != AccessKind::Removes {
+                    self.lowest_score.add(end, Reverse(touch.score));
                 }
             }
         }
@@ -204,6 +306,8 @@ impl WriteIndex {
             self.left = 0;
             self.keys.retain(|_, writes| {
                 writes.members.retain(|_, member| member.last > since);
+                writes.lowest_score.forget_until(since);
+                writes.removed_scores.forget_until(since);
                 self.left += usize::from(writes.last() > since) + writes.members.len();
                 writes.last() > since
             });

@@ -10,19 +10,36 @@ const LINKED_KEYS_MAX: usize = 16;
 
 /// Explains to operators why big keys are unsuitable for joined pools.
 pub const BIG_KEYS_REASON: &str =
-    "keys above 10,000 elements or 1 MiB, each counted once: they are copied only by --big";
+    "keys above 10,000 elements or 1 MiB, each counted once: lists, streams and strings are copied only by --big";
 
 const POPS: [&str; 7] = ["LPOP", "RPOP", "LMOVE", "RPOPLPUSH", "ZPOPMIN", "ZPOPMAX", "XCLAIM"];
 
-/// Returns the command name and the reason if `item` is unsafe in joined pools.
-pub fn incompatibility(item: &StreamItem) -> Option<String> {
+/// Returns the command name and the reason for each write of a unit that is unsafe in joined pools.
+pub fn incompatibilities(items: &[StreamItem]) -> impl Iterator<Item = String> {
+    let is_counter_reset = |pair: &&[StreamItem]| match pair {
+        [StreamItem::Write(set), StreamItem::Write(count)] => {
+            set.is("SET") && count.touches[0].counts() && set.args[1] == count.args[1]
+        }
+        _ => false,
+    };
+    let resets = items.windows(2).filter(is_counter_reset);
+    let resets =
+        resets.map(|_| "SET NX with INCRBY: Redis drops the NX, so one region's count replaces the other's".to_owned());
+    items.iter().filter_map(incompatibility).chain(resets)
+}
+
+fn incompatibility(item: &StreamItem) -> Option<String> {
     let write = match item {
-        StreamItem::Write(write) => write,
+        StreamItem::Write(write) | StreamItem::PartialWrite(write, ..) => write,
         StreamItem::Unsupported(name) if name == "SELECT" => {
             return Some("other databases than 0: they are not passed on".to_owned());
         }
-        StreamItem::Unsupported(_) => return Some("FUNCTION: it is not passed on".to_owned()),
-        StreamItem::Emptied => return Some("FLUSHALL: the region is filled again from the other one".to_owned()),
+        StreamItem::Unsupported(name) if name.eq_ignore_ascii_case(b"FUNCTION") => {
+            return Some("FUNCTION: it is not passed on".to_owned());
+        }
+        StreamItem::Emptied => {
+            return Some("FLUSHALL: the region is filled again from the other one; --flush empties both".to_owned());
+        }
         _ => return None,
     };
     let has_nx = || write.args.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"NX"));
@@ -69,6 +86,10 @@ mod tests {
         );
         let long = format!("MSETNX{}", " k v".repeat(ARGS_MAX));
         assert_eq!(why(&long).unwrap(), "MSETNX with more than 7000 words");
+        let unit = ["SET k 0 PXAT 5", "INCRBY k 1"].map(|command| {
+            StreamItem::Write(WriteCommand::of(command.split(' ').map(bytes::Bytes::from).collect()).unwrap())
+        });
+        assert_eq!(incompatibilities(&unit).count(), 1);
         for fits in ["SET k NX", "RPUSH k a", "RENAME a b", "INCR k"] {
             assert_eq!(why(fits), None, "{fits}");
         }

@@ -1,25 +1,36 @@
 //! Splits a replication stream into units: a transaction, or a single command outside one. A unit
 //! is applied atomically on the other side.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use cfgserver_model::writes::{CommandEffect, WriteCommand, client_form};
+use cfgserver_model::writes::{CommandEffect, WriteCommand, WriteDependency, client_form};
 
 use super::mark::{MARK_PREFIX, RelayMark, UNSETTLED_SET_KEY, is_relay_key};
 use super::noter::deleted_key;
-use super::signal::{RelaySignal, SIGNAL_CHANNEL, StreamNote};
+use super::relay::RelaySide;
+use super::signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};
 
-/// Maximum time that a deletion waits for its note. `HELD_BYTES_MAX` limits the bytes queued behind
-/// it.
+/// Maximum time that a command waits for its note.
 const NOTE_MS_MAX: u64 = 200;
+/// The same for the decider's stream, which crosses the link: a lost packet must not cost a note.
+const REMOTE_NOTE_MS_MAX: u64 = 1_000;
+/// Maximum bytes queued behind it.
 const HELD_BYTES_MAX: u64 = 8 << 20;
 
 /// A command of a replication stream, classified for the relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamItem {
     Write(WriteCommand),
+    /// A client's partial write on the decider, ending at this offset, with the expiry time of its
+    /// key if a keeper has noted that.
+    PartialWrite(WriteCommand, u64, Option<KeyExpiry>),
     Expiry(Bytes),
+    Eviction(Bytes),
+    /// The key of a hash, and its fields that have expired.
+    FieldExpiry(Bytes, Vec<Bytes>),
+    /// An `HDEL` ending at this offset that awaits its note. Without one it is a client's write.
+    AmbiguousFieldDeletion(WriteCommand, u64),
     /// A deletion ending at this offset that no keeper's note has classified as an expiry or a
     /// client's command.
     AmbiguousDeletion(Bytes, u64),
@@ -29,7 +40,7 @@ pub enum StreamItem {
     Signal(RelaySignal),
     /// All keys were removed, or the mark was destroyed.
     Emptied,
-    /// A write that is not forwarded: one to a database other than 0, or a `FUNCTION` command.
+    /// A write that is not forwarded: one to a database other than 0, a `FUNCTION` command, or a flush.
     Unsupported(Bytes),
 }
 
@@ -51,8 +62,19 @@ impl StreamUnit {
     }
 }
 
-/// Groups the commands of a stream into units, and delays deletions until it is known whether they
-/// are expiries.
+impl StreamItem {
+    /// Returns the end offset of a command that a note may still change.
+    fn awaits_note(&self) -> Option<u64> {
+        match self {
+            Self::AmbiguousDeletion(_, end)
+            | Self::AmbiguousFieldDeletion(_, end)
+            | Self::PartialWrite(_, end, None) => Some(*end),
+            _ => None,
+        }
+    }
+}
+
+/// Groups the commands of a stream into units, and delays those that need a keeper's note.
 #[derive(Debug, Default)]
 pub struct UnitAssembler {
     open: Vec<StreamItem>,
@@ -66,6 +88,11 @@ pub struct UnitAssembler {
     waits_since_ms: Option<u64>,
     /// Set when a note did not arrive in time. Nothing waits for notes until the next one is seen.
     lacks_notes: bool,
+    is_decider: bool,
+    is_in_batch: bool,
+    /// The keys that commands have derived other keys from since the last note, each with the last
+    /// such offset. Their expiry time may be that of another value by now.
+    linked: BTreeMap<Bytes, u64>,
 }
 
 impl UnitAssembler {
@@ -77,6 +104,14 @@ impl UnitAssembler {
         }
     }
 
+    /// Creates an assembler for the stream of one side.
+    pub fn for_side(side: RelaySide) -> Self {
+        Self {
+            is_decider: side == RelaySide::Decider,
+            ..Self::default()
+        }
+    }
+
     /// Adds the next command, which ends at stream offset `end`.
     pub fn push(&mut self, words: Vec<Bytes>, end: u64) {
         let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
@@ -84,9 +119,17 @@ impl UnitAssembler {
             self.is_in_transaction = is("MULTI");
         } else if is("SELECT") {
             self.is_elsewhere = words.get(1).is_some_and(|number| number != "0");
+        } else if is("FLUSHALL") || is("FLUSHDB") && !self.is_elsewhere {
+            self.open
+                .extend([StreamItem::Unsupported(words[0].clone()), StreamItem::Emptied]);
         } else if let Some(item) = self.item(words, end) {
-            if let StreamItem::Signal(RelaySignal::Note(note)) = &item {
-                self.take_note(note);
+            match &item {
+                StreamItem::Signal(signal) => self.take_signal(signal),
+                StreamItem::Mark(_) => self.is_in_batch = true,
+                StreamItem::Write(write) if self.is_decider && write.reach != WriteDependency::Own => {
+                    self.linked.extend(write.keys().map(|key| (key.clone(), end)));
+                }
+                _ => {}
             }
             if !self.is_in_transaction {
                 // Most units have one item, and thousands of them wait in memory.
@@ -97,6 +140,7 @@ impl UnitAssembler {
         if !self.is_in_transaction && !self.is_elsewhere {
             let items = std::mem::take(&mut self.open);
             self.held.push_back(StreamUnit { end, items });
+            self.is_in_batch = false;
         }
     }
 
@@ -107,7 +151,6 @@ impl UnitAssembler {
             [channel, text] if is("PUBLISH") && channel == SIGNAL_CHANNEL => {
                 return RelaySignal::parse(text).map(StreamItem::Signal);
             }
-            _ if is("FLUSHALL") || is("FLUSHDB") && !self.is_elsewhere => return Some(StreamItem::Emptied),
             [one, other] if is("SWAPDB") && (one == "0") != (other == "0") => return Some(StreamItem::Emptied),
             _ if self.is_elsewhere => {
                 let is_new = !matches!(self.open.last(), Some(StreamItem::Unsupported(_)));
@@ -119,18 +162,26 @@ impl UnitAssembler {
                     RelayMark::parse(text).map_or(StreamItem::Emptied, |mark| StreamItem::Mark(Box::new(mark))),
                 );
             }
+            // A keeper restores an evicted mark.
+            [key, _] if is("SETNX") && key.starts_with(MARK_PREFIX.as_bytes()) => return None,
             [key, names @ ..] if key == UNSETTLED_SET_KEY && (is("SADD") || is("SREM")) => {
                 return Some(StreamItem::UnsettledUpdate(names.to_vec()));
             }
             _ if is("FUNCTION") => return Some(StreamItem::Unsupported(name.clone())),
             _ => {}
         }
-        if let Some(key) = deleted_key(&words).filter(|key| !is_relay_key(key)) {
+        if let Some(key) = deleted_key(&words).filter(|key| *key != UNSETTLED_SET_KEY) {
             return Some(StreamItem::AmbiguousDeletion(key.clone(), end));
         }
         let write = WriteCommand::of(client_form(&words).unwrap_or(words))?;
         if !write.keys().any(|key| is_relay_key(key)) {
-            return Some(StreamItem::Write(write));
+            return Some(match write {
+                _ if write.is("HDEL") => StreamItem::AmbiguousFieldDeletion(write, end),
+                _ if self.is_decider && !self.is_in_batch && write.is_partial() => {
+                    StreamItem::PartialWrite(write, end, None)
+                }
+                _ => StreamItem::Write(write),
+            });
         }
         match write.keys().any(|key| key.starts_with(MARK_PREFIX.as_bytes())) {
             true => Some(StreamItem::Emptied),
@@ -138,41 +189,156 @@ impl UnitAssembler {
         }
     }
 
-    fn take_note(&mut self, note: &StreamNote) {
-        (self.noted, self.lacks_notes) = (self.noted.max(note.to), false);
-        let first = self.held.partition_point(|unit| unit.end <= note.from);
+    /// Calls `resolve` for each held command after offset `from` and up to `to` that awaits a note.
+    fn resolve(&mut self, from: u64, to: u64, mut resolve: impl FnMut(&mut StreamItem, u64)) {
+        let first = self.held.partition_point(|unit| unit.end <= from);
         let items = self.held.range_mut(first..).flat_map(|unit| &mut unit.items);
         for item in items.chain(&mut self.open) {
-            match item {
-                StreamItem::AmbiguousDeletion(_, end) if *end > note.to => break,
-                StreamItem::AmbiguousDeletion(key, end) if *end > note.from => {
-                    *item = match note.expiries.binary_search(end) {
-                        Ok(_) => StreamItem::Expiry(std::mem::take(key)),
-                        Err(_) => StreamItem::Write(WriteCommand::deletion(std::mem::take(key))),
-                    };
-                }
+            match item.awaits_note() {
+                Some(end) if end > to => break,
+                Some(end) if end > from => resolve(item, end),
                 _ => {}
             }
         }
     }
 
+    fn take_signal(&mut self, signal: &RelaySignal) {
+        let range = |first: Option<&u64>, last: Option<&u64>| {
+            (first.map_or(0, |end| end.saturating_sub(1)), last.copied().unwrap_or(0))
+        };
+        match signal {
+            RelaySignal::Note(note) => self.take_note(note),
+            RelaySignal::Evictions(ends) | RelaySignal::FieldExpiries(ends) => {
+                let (from, to) = range(ends.first(), ends.last());
+                self.resolve(from, to, |item, end| match item {
+                    _ if ends.binary_search(&end).is_err() => {}
+                    StreamItem::AmbiguousDeletion(key, _) => *item = StreamItem::Eviction(std::mem::take(key)),
+                    StreamItem::AmbiguousFieldDeletion(write, _) => {
+                        *item = StreamItem::FieldExpiry(write.args[1].clone(), write.args[2..].to_vec());
+                    }
+                    _ => {}
+                });
+            }
+            RelaySignal::WriteTimes(times) => {
+                let (from, to) = range(times.first().map(|(end, _)| end), times.last().map(|(end, _)| end));
+                let linked = std::mem::take(&mut self.linked);
+                self.resolve(from, to, |item, end| {
+                    if let StreamItem::PartialWrite(write, _, expiry) = item
+                        && let Ok(at) = times.binary_search_by_key(&end, |(end, _)| *end)
+                    {
+                        let is_linked = linked.get(&write.args[1]).is_some_and(|last| *last > end);
+                        *expiry = Some(if is_linked { KeyExpiry::NEVER } else { times[at].1 });
+                    }
+                });
+                self.linked = linked;
+            }
+            _ => {}
+        }
+    }
+
+    fn take_note(&mut self, note: &StreamNote) {
+        (self.noted, self.lacks_notes) = (self.noted.max(note.to), false);
+        self.linked.retain(|_, last| *last > note.to);
+        self.resolve(note.from, note.to, |item, end| {
+            if let StreamItem::AmbiguousDeletion(key, _) = item {
+                *item = match note.expiries.binary_search(&end) {
+                    Ok(_) => StreamItem::Expiry(std::mem::take(key)),
+                    Err(_) => StreamItem::Write(WriteCommand::deletion(std::mem::take(key))),
+                };
+            }
+        });
+    }
+
     /// Returns the next complete unit, unless it is still waiting for a note.
     pub fn next(&mut self, now_ms: u64) -> Option<StreamUnit> {
         let (first, last) = (self.held.front()?, self.held.back()?);
-        let waits = |item: &StreamItem| matches!(item, StreamItem::AmbiguousDeletion(_, end) if *end > self.noted);
+        let waits = |item: &StreamItem| item.awaits_note().is_some_and(|end| end > self.noted);
         if !self.lacks_notes && first.items.iter().any(waits) {
             let since_ms = *self.waits_since_ms.get_or_insert(now_ms);
-            if now_ms.abs_diff(since_ms) < NOTE_MS_MAX && last.end - first.end < HELD_BYTES_MAX {
+            let limit_ms = if self.is_decider {
+                REMOTE_NOTE_MS_MAX
+            } else {
+                NOTE_MS_MAX
+            };
+            if now_ms.abs_diff(since_ms) < limit_ms && last.end - first.end < HELD_BYTES_MAX {
                 return None;
             }
             self.lacks_notes = true;
         }
         self.waits_since_ms = None;
-        self.held.pop_front()
+        let mut unit = self.held.pop_front()?;
+        if self.held.is_empty() && self.open.is_empty() {
+            self.linked.clear();
+        }
+        finish(&mut unit.items);
+        infer_expiry_times(&mut unit.items);
+        Some(unit)
     }
 
     /// Whether a unit is waiting for a note, so that [`UnitAssembler::next`] must be called again shortly.
     pub fn is_waiting(&self) -> bool {
         !self.held.is_empty()
+    }
+}
+
+/// Gives the items of a unit their final form, once no more notes are expected.
+fn finish(items: &mut Vec<StreamItem>) {
+    let is_mark = |key: &Bytes| key.starts_with(MARK_PREFIX.as_bytes());
+    let mut expired_hash = None;
+    items.retain_mut(|item| {
+        let after_field_expiry = expired_hash.take();
+        match item {
+            StreamItem::AmbiguousFieldDeletion(write, _) => *item = StreamItem::Write(write.clone()),
+            StreamItem::FieldExpiry(key, _) => expired_hash = Some(key.clone()),
+            StreamItem::Eviction(key) if is_mark(key) => return false,
+            StreamItem::Expiry(key) | StreamItem::AmbiguousDeletion(key, _) if is_mark(key) => {
+                *item = StreamItem::Emptied
+            }
+            StreamItem::Write(write) if is_mark(&write.touches[0].key) => *item = StreamItem::Emptied,
+            // Valkey deletes a hash explicitly when its last field expires.
+            StreamItem::Write(write) if write.is_deletion() && write.touches.len() == 1 => {
+                return after_field_expiry.as_ref() != Some(&write.args[1]);
+            }
+            _ => {}
+        }
+        true
+    });
+}
+
+/// Gives partial writes without a note the expiry time that their transaction shows: one that it
+/// sets, or none if it rebuilds the key without setting one.
+fn infer_expiry_times(items: &mut [StreamItem]) {
+    if items.len() < 2
+        || !items
+            .iter()
+            .any(|item| matches!(item, StreamItem::PartialWrite(_, _, None)))
+    {
+        return;
+    }
+    let (mut times, mut deleted) = (BTreeMap::new(), BTreeSet::new());
+    for item in items.iter() {
+        if let StreamItem::Write(write) = item
+            && write.is("PEXPIREAT")
+        {
+            let time = write
+                .args
+                .get(2)
+                .and_then(|time| std::str::from_utf8(time).ok()?.parse().ok());
+            times.extend(time.map(|time| (write.args[1].clone(), KeyExpiry(time))));
+        }
+    }
+    for item in items {
+        match item {
+            StreamItem::Expiry(key) | StreamItem::AmbiguousDeletion(key, _) => _ = deleted.insert(key.clone()),
+            StreamItem::Write(write) if write.is_deletion() => deleted.extend(write.keys().cloned()),
+            StreamItem::PartialWrite(write, _, expiry @ None) => {
+                let is_rebuilt = deleted.contains(&write.args[1]) && !write.touches[0].counts();
+                *expiry = times
+                    .get(&write.args[1])
+                    .copied()
+                    .or(is_rebuilt.then_some(KeyExpiry::NEVER));
+            }
+            _ => {}
+        }
     }
 }

@@ -17,7 +17,7 @@ use super::redis_clusters::RedisClusterChange;
 use crate::fleet::REGIONS_LEVEL;
 use crate::relocate::{NAMES_LEVEL, Relocation};
 use crate::splits::SPLITS_LEVEL;
-use crate::{FleetChange, JOINED_LEVEL, JoinedChange, PlannedWorkChange, RolloutUpdate, SharedSetting};
+use crate::{FleetChange, JoinedChange, PlannedWorkChange, RolloutUpdate, SharedSetting};
 
 /// Clock skew between nodes that is still considered normal.
 pub(crate) const CLOCK_SKEW_MS_MAX: DurationMs = 60_000;
@@ -89,6 +89,7 @@ impl Entry {
 /// | 5 | [`PoolConfig::requests_per_second`](cfgserver_model::pools::PoolConfig::requests_per_second) |
 /// | 5 | [`Command::RedisCluster`], [`Command::Joined`], [`PoolConfig::home`](cfgserver_model::pools::PoolConfig::home) |
 /// | 6 | [`Command::Relocate`] |
+/// | 6 | [`JoinedChange::Flush`] |
 /// | 6 | the fields and rules of [`CLUSTER_REPAIRS_LEVEL`](crate::CLUSTER_REPAIRS_LEVEL) |
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](cfgserver_model::Switch::to_run_id), [`LostWrites::run_id`](cfgserver_model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
 pub const LEVEL: u32 = 6;
@@ -413,7 +414,7 @@ impl Command {
             Self::Bridge { .. } | Self::Keep { .. } => REGIONS_LEVEL,
             Self::OpenSplit { .. } | Self::CompleteSplit { .. } => SPLITS_LEVEL,
             Self::RedisCluster { change, .. } => change.level(),
-            Self::Joined(_) => JOINED_LEVEL,
+            Self::Joined(change) => change.level(),
             Self::Relocate { .. } => NAMES_LEVEL,
             Self::ApplyFleet { change } => change.level(),
             Self::Planned { change } => change.level(),

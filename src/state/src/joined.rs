@@ -13,6 +13,8 @@ use super::{Rejection, State};
 
 /// Feature level from which all nodes store joined pools.
 pub const JOINED_LEVEL: u32 = 5;
+/// Feature level from which all nodes store requests to flush joined pools.
+pub const FLUSH_LEVEL: u32 = 6;
 
 /// The change that `apply` makes to one pair of joined pools.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +48,19 @@ pub enum JoinedChange {
     Check(Option<StreamCheck>),
     /// Sets the live keepers, over which relays are distributed.
     Keepers(BTreeSet<Address>),
+    /// Requests that both pools be emptied.
+    Flush { name: PoolName },
+    /// Clears the flush request with this epoch.
+    Flushed { name: PoolName, epoch: u64 },
+}
+
+impl JoinedChange {
+    pub(super) fn level(&self) -> u32 {
+        match self {
+            Self::Flush { .. } | Self::Flushed { .. } => FLUSH_LEVEL,
+            _ => JOINED_LEVEL,
+        }
+    }
 }
 
 impl State {
@@ -120,12 +135,14 @@ pub(super) fn configure(
             fill: wanted.fill.map(|side| (side, now)),
             compare: 0,
             big: 0,
+            flush: 0,
             pools,
         };
         let is_same = |before: &JoinedPair| before.pools.iter().all(|pool| joined.side_of(pool).is_some());
         if let Some(before) = before.filter(is_same) {
             let is_turned = before.pools != joined.pools;
             (joined.epoch, joined.compare, joined.big) = (before.epoch, before.compare, before.big);
+            joined.flush = before.flush;
             joined.decider = if is_turned { 0 } else { before.decider };
             joined.fill = before.fill.map(|(side, epoch)| (side ^ usize::from(is_turned), epoch));
         }
@@ -159,6 +176,17 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &JoinedChange) -> Res
                     if *order <= *served {
                         *order = 0;
                     }
+                }
+            }
+            JoinedChange::Flush { name } => {
+                let joined = joins.pools.get_mut(name)?;
+                let last = joined.fill.map_or(joined.epoch, |(_, epoch)| epoch).max(joined.flush);
+                joined.flush = now.max(last.saturating_add(1));
+            }
+            JoinedChange::Flushed { name, epoch } => {
+                let joined = joins.pools.get_mut(name)?;
+                if joined.flush == *epoch {
+                    joined.flush = 0;
                 }
             }
             JoinedChange::Check(check) => joins.check.clone_from(check),

@@ -96,6 +96,12 @@ pub struct KeeperGroupConfig {
     /// may read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_joined: bool,
+    /// The group that it is joined with, whose name its mark has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<GroupName>,
+    /// Whether the fleet file sets `notify-keyspace-events` for this joined group.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_managed_events: bool,
     /// End time of the compatibility check for which the group's writes are counted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checked_until: Option<Timestamp>,
@@ -111,6 +117,9 @@ impl KeeperAssignment {
         let home = regions.of_ip(keeper.ip);
         let is_at_home = |address: &Address| regions.of_ip(address.ip) == home;
         let is_joined = |group: &Group| !state.joins().pools.is_empty() && state.joined_of(&group.name).is_some();
+        let pairs = state.joins().pools.values().flat_map(|joined| state.pairs_of(joined));
+        let peers =
+            BTreeMap::from_iter(pairs.flat_map(|(_, [one, other])| [(one.id, &other.name), (other.id, &one.name)]));
         let checked_until = |group: &Group| {
             let check = state.joins().check.as_ref()?;
             let mut pools = state.pools_of(&group.name).iter();
@@ -135,6 +144,11 @@ impl KeeperAssignment {
                 instances: group.addresses().copied().collect(),
                 login: login(&group.config),
                 is_joined: is_joined(group),
+                peer: peers.get(&group.id).copied().cloned(),
+                has_managed_events: is_joined(group)
+                    && state
+                        .desired_redis_settings(group)
+                        .contains_key("notify-keyspace-events"),
                 checked_until: checked_until(group),
             };
             (group.name.clone(), kept)

@@ -76,7 +76,7 @@ pub use history::{
 pub use inherit::SettingSource;
 pub use instance_owner::{ClusterClaim, InstanceOwner};
 pub use invariants::check;
-pub use joined::{AppliedJoined, JOINED_LEVEL, JoinedChange};
+pub use joined::{AppliedJoined, FLUSH_LEVEL, JOINED_LEVEL, JoinedChange};
 pub use members::{DesiredMembers, MembersChange};
 pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
 pub use planned::{NewDrain, PlannedWorkChange};

@@ -23,10 +23,14 @@ pub(super) struct Ledger {
     /// When each side has extended `session` last, and whether one has done so for ever.
     extended: [u64; 2],
     is_for_ever: Option<bool>,
+    /// The last score of each user of `online`, unless the user has left.
+    online: BTreeMap<String, Option<u64>>,
     /// The words of the writes that a relay has saved.
     pub(super) saved: BTreeSet<Bytes>,
     /// Something has happened after which the younger write need not win.
     pub(super) is_unordered: bool,
+    /// A side was flushed, which has erased the times of keys with writes on their way.
+    pub(super) was_flushed: bool,
     /// The key that was there from the beginning may be gone.
     pub(super) may_lose_all: bool,
 }
@@ -69,6 +73,8 @@ impl World {
                 vec![format!("{} {id}", if kind == 2 { "INCRBY sum" } else { "RPUSH log" })]
             }
             4 => return self.extend_session(at),
+            5 | 6 => return self.hit_limit(at),
+            7 => return self.heartbeat(at),
             _ if self.chance.permille(150) => vec![self.any_command(id), self.any_command(id)],
             _ => vec![self.any_command(id)],
         };
@@ -106,7 +112,49 @@ impl World {
             16 => format!("PEXPIREAT {key} {at}"),
             17 => format!("PERSIST {key}"),
             18 => format!("RENAME {key} {other}"),
+            19 => format!("HPEXPIREAT {key} {at} FIELDS 1 {member}"),
+            20 => format!("ZADD {key} {} {member}", id % 5),
+            21 => format!("ZREM {key} {member}"),
+            22 => format!("ZREMRANGEBYSCORE {key} -inf {}", id % 5),
+            23 => format!("HSET {key} m{} {id}", id % 5),
+            24 => format!("ZADD {key} {id} m{}", id % 5),
             _ => format!("COPY {key} {other} REPLACE"),
+        }
+    }
+
+    /// A rate limiter with a fixed window: the first hit sets the time. Now and then it is reset.
+    fn hit_limit(&mut self, at: usize) {
+        let (id, window_ms) = (self.ledger.serial, self.setup.window_ms);
+        let is_reset = self.chance.permille(50);
+        let server = self.server(at);
+        let is_first = server.get(&"limit".into()).is_none();
+        let mut commands = vec![format!("INCRBY limit {id}")];
+        commands.extend(is_first.then(|| format!("PEXPIREAT limit {}", server.now + window_ms)));
+        if is_reset {
+            commands = vec!["DEL limit".to_owned()];
+        }
+        commands.iter().for_each(|command| _ = server.run(&words(command)));
+        server.commit();
+        self.tell(at, || format!("client: {commands:?}"));
+    }
+
+    /// Presence: each side has its own users, who come and go, and sweeps out scores that none of them has.
+    fn heartbeat(&mut self, at: usize) {
+        let (id, user) = (self.ledger.serial, format!("u{at}{}", self.chance.index(3)));
+        let (score, is_sweep) = (self.chance.permille(750).then_some(id), self.chance.permille(200));
+        let commands = match score {
+            _ if is_sweep => vec![
+                format!("ZADD online 0 old{at}"),
+                "ZREMRANGEBYSCORE online -inf 0".to_owned(),
+            ],
+            Some(score) => vec![format!("ZADD online {score} {user}")],
+            None => vec![format!("ZREM online {user}")],
+        };
+        let outcomes = Vec::from_iter(commands.iter().map(|command| self.server(at).run(&words(command))));
+        self.server(at).commit();
+        self.tell(at, || format!("client: {commands:?}: {outcomes:?}"));
+        if !is_sweep && outcomes == [Ok(true)] {
+            self.ledger.online.insert(user, score);
         }
     }
 
@@ -173,8 +221,20 @@ impl World {
         if !ledger.may_lose_all && !server.data.contains_key(&b"first"[..]) {
             return Err("a side without data was copied from".to_owned());
         }
+        if let Some(limit) = server.data.get(&b"limit"[..]).filter(|_| !ledger.was_flushed) {
+            return Err(format!("a rate limit has outlived its window: {limit:?}"));
+        }
         if ledger.is_unordered {
             return Ok(());
+        }
+        for (user, score) in &ledger.online {
+            let found = server
+                .data
+                .get(&b"online"[..])
+                .and_then(|online| online.member(user.as_bytes()));
+            if found.as_ref().map(|(score, _)| score.clone()) != score.map(|score| score.to_string().into()) {
+                return Err(format!("{user} is online with {found:?}, not {score:?}"));
+            }
         }
         if ledger.is_for_ever == Some(true) && !server.data.contains_key(&b"session"[..]) {
             return Err("an expiry has removed a key that lived on the other side".to_owned());

@@ -3,17 +3,19 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use cfgserver_model::writes::MemberType;
 use cfgserver_relay::{
-    Batch, BatchStamp, CopyRequest, KeyDump, ObservedSide, Relay, RelayExit, RelayOrder, RelaySide, StartPlan,
-    UNSETTLED_SET_KEY, UnitAssembler,
+    Batch, BatchStamp, CopyRequest, ExpiryLookup, KeyDump, ObservedSide, Relay, RelayExit, RelayOrder, RelaySide,
+    StartPlan, UNSETTLED_SET_KEY, UnitAssembler,
 };
 
-use super::server::{COMMAND_BYTES, Server};
+use super::server::{COMMAND_BYTES, Server, name_of};
 use super::world::World;
 
 pub(super) enum Request {
     Apply(Batch, Option<u64>),
     Ask(CopyRequest),
+    LookUp(ExpiryLookup),
 }
 
 #[derive(Default)]
@@ -23,11 +25,11 @@ struct Reader {
 }
 
 impl Reader {
-    fn behind(byte: u64) -> Self {
+    fn behind(byte: u64, side: RelaySide) -> Self {
         let next = (byte / COMMAND_BYTES) as usize;
         Self {
             next,
-            ..Self::default()
+            units: UnitAssembler::for_side(side),
         }
     }
 
@@ -56,6 +58,8 @@ pub(super) struct Process {
     replies: VecDeque<(u64, Vec<KeyDump>)>,
     /// How many sides a filling has listed.
     scans: usize,
+    /// The big key whose members are being listed, and whether those of the follower have been.
+    member_scan: Option<(Bytes, MemberType, bool)>,
 }
 
 impl Process {
@@ -90,7 +94,8 @@ impl Process {
             Some(Request::Apply(_, Some(deadline))) if now > deadline => false,
             Some(Request::Apply(batch, _)) => {
                 let is_replaced = world.claimed[at] != self.number;
-                let is_applied = world.server(at).apply(&batch);
+                let is_in_use = world.chance.permille(500);
+                let is_applied = world.server(at).apply(&batch, is_in_use);
                 world.tell(at, || {
                     format!("applied: {is_applied}: {} {:?}", batch.mark, batch.steps)
                 });
@@ -98,6 +103,11 @@ impl Process {
                     world.fail("a relay that was replaced has changed a side".to_owned());
                 }
                 is_applied
+            }
+            Some(Request::LookUp(lookup)) => {
+                world.server(at).look_up(&lookup);
+                world.tell(at, || format!("looked up {:?}", lookup.keys));
+                true
             }
             Some(Request::Ask(question)) => {
                 let values = world.server(at).copy(&question, room, items_max);
@@ -147,7 +157,9 @@ impl Process {
                 world
                     .coverage
                     .add("backlog: read a second time", u64::from(self.backlog.is_none()));
-                let reader = self.backlog.get_or_insert_with(|| Reader::behind(behind));
+                let reader = self
+                    .backlog
+                    .get_or_insert_with(|| Reader::behind(behind, RelaySide::Follower));
                 reader.read(&world.servers[follower], commands);
                 while let Some(unit) = relay.wants_backlog().then(|| reader.units.next(world.now)).flatten() {
                     relay.on_backlog_unit(unit);
@@ -164,6 +176,23 @@ impl Process {
                 relay.finish_scan();
             }
         }
+        if world.chance.permille(500) {
+            match self.member_scan.take() {
+                None => self.member_scan = relay.begin_member_scan().map(|(key, kind)| (key, kind, false)),
+                Some((key, kind, is_last)) => {
+                    let entry = world.servers[if is_last { decider } else { follower }].data.get(&key);
+                    let has_type = entry.is_none_or(|entry| entry.member_type() == Some(kind));
+                    let items = entry.iter().filter(|_| has_type).flat_map(|entry| &entry.items);
+                    relay.on_scanned_members(&key, items.map(|item| item.slice_ref(name_of(item))).collect());
+                    if is_last || !has_type {
+                        world.coverage.mark("big key: members listed");
+                        relay.finish_member_scan(&key, is_last);
+                    } else {
+                        self.member_scan = Some((key, kind, true));
+                    }
+                }
+            }
+        }
         if relay.big_count() > 0 && (world.is_calm || world.chance.permille(5)) {
             world.coverage.mark("big key: ordered");
             relay.request_big_copies();
@@ -177,6 +206,7 @@ impl Process {
                     self.requests[at].push_back(Request::Apply(batch, deadline));
                 }
                 RelayOrder::RequestCopies(question) => self.requests[decider].push_back(Request::Ask(question)),
+                RelayOrder::LookUp(lookup) => self.requests[follower].push_back(Request::LookUp(lookup)),
                 RelayOrder::Save(_, words) => {
                     world.coverage.mark("write: lost against a younger one");
                     world.tell(follower, || format!("saved {words:?}"));
@@ -262,7 +292,17 @@ impl Process {
         }
         (world.claimed[at], self.first_marks) = (self.number, self.first_marks + 1);
         if self.first_marks == 2 {
-            (self.decider, self.readers) = (start.decider, start.read_after.map(Reader::behind));
+            let side = |at| {
+                if at == start.decider {
+                    RelaySide::Decider
+                } else {
+                    RelaySide::Follower
+                }
+            };
+            (self.decider, self.readers) = (
+                start.decider,
+                [0, 1].map(|at| Reader::behind(start.read_after[at], side(at))),
+            );
             let names = std::mem::take(&mut self.names);
             self.relay = Some(Box::new(Relay::new(
                 start.clone(),

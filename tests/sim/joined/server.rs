@@ -1,11 +1,11 @@
 //! A primary: strings, hashes, sets and lists with times, and the stream that Redis 7 makes of their writes.
 //!
-//! A string is a sorted list of words, and `INCRBY` adds one: so a sum shows which increments it has, and how often.
+//! A field is `name=value`, followed by `@time` if it expires. A member of a sorted set is `name=score`. A string is a sorted list of words, and `INCRBY` adds one: so a sum shows which increments it has, and how often.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_relay::is_relay_key;
+use cfgserver_relay::{KeyEvent, is_relay_key};
 use cfgserver_state::keepers::ReplicationIds;
 
 pub(super) type Words = Vec<Bytes>;
@@ -15,7 +15,7 @@ pub(super) const COMMAND_BYTES: u64 = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// `s`, `h`, `e` or `l`: string, hash, set, list.
+    /// `s`, `h`, `e`, `z` or `l`: string, hash, set, sorted set, list.
     pub(super) kind: u8,
     pub(super) items: Vec<Bytes>,
     pub(super) expires: Option<u64>,
@@ -24,6 +24,13 @@ pub(super) struct Entry {
 impl Entry {
     pub(super) fn text(&self) -> Bytes {
         self.items.join(&b","[..]).into()
+    }
+
+    /// The value and the expiry time of a member.
+    pub(super) fn member(&self, name: &[u8]) -> Option<(Bytes, Option<u64>)> {
+        let item = self.items.iter().find(|item| name_of(item) == name)?;
+        let value = item.split(|byte| b"=@".contains(byte)).nth(1).unwrap_or_default();
+        Some((Bytes::copy_from_slice(value), time_of(item)))
     }
 
     pub(super) fn dump(&self) -> Bytes {
@@ -39,7 +46,7 @@ pub(super) struct Server {
     /// The moment by its own clock; 0 while it replays a stream, as a replica that expires nothing.
     pub(super) now: u64,
     /// Keyspace events that the noter has not taken.
-    pub(super) expired: Vec<Bytes>,
+    pub(super) events: Vec<(KeyEvent, Bytes)>,
     /// What the running transaction has written.
     effects: Vec<Words>,
 }
@@ -53,6 +60,14 @@ pub(super) fn words(text: &str) -> Words {
 
 fn number(word: &[u8]) -> u64 {
     str::from_utf8(word).unwrap().parse().unwrap()
+}
+
+pub(super) fn name_of(item: &[u8]) -> &[u8] {
+    item.split(|byte| *byte == b'=').next().unwrap()
+}
+
+fn time_of(item: &[u8]) -> Option<u64> {
+    item.split(|byte| *byte == b'@').nth(1).map(number)
 }
 
 fn items(text: &Bytes) -> Vec<Bytes> {
@@ -83,19 +98,31 @@ impl Server {
         if self.data.get(key)?.expires.is_some_and(|at| at < self.now) {
             self.data.remove(key);
             self.effects.push(vec!["DEL".into(), key.clone()]);
-            self.expired.push(key.clone());
+            self.events.push((KeyEvent::Expired, key.clone()));
+        }
+        let (entry, now) = (self.data.get_mut(key)?, self.now);
+        for item in entry
+            .items
+            .extract_if(.., |item| time_of(item).is_some_and(|at| at < now))
+        {
+            self.effects
+                .push(vec!["HDEL".into(), key.clone(), item.slice_ref(name_of(&item))]);
+        }
+        if entry.items.is_empty() {
+            self.data.remove(key);
         }
         self.data.get_mut(key)
     }
 
+    pub(super) fn evict(&mut self, key: &Bytes) {
+        if self.data.remove(key).is_some() {
+            self.stream.push(vec!["DEL".into(), key.clone()]);
+            self.events.push((KeyEvent::Evicted, key.clone()));
+        }
+    }
+
     pub(super) fn expire_all(&mut self) {
-        let is_due = |entry: &Entry| entry.expires.is_some_and(|at| at < self.now);
-        for key in Vec::from_iter(
-            self.data
-                .iter()
-                .filter(|(_, entry)| is_due(entry))
-                .map(|(key, _)| key.clone()),
-        ) {
+        for key in Vec::from_iter(self.data.keys().cloned()) {
             self.get(&key);
             self.commit();
         }
@@ -116,7 +143,11 @@ impl Server {
         if has_changed && matches!(&words[0][..], b"PEXPIREAT" | b"RESTORE") && is_past(2) {
             self.data.remove(&words[1]);
             self.effects.push(vec!["DEL".into(), words[1].clone()]);
+        } else if has_changed && words[0] == "HPEXPIREAT" && is_past(2) {
+            return self.run(&["HDEL".into(), words[1].clone(), words[5].clone()]);
         } else if has_changed {
+            self.events
+                .extend((words[0] == "HDEL").then(|| (KeyEvent::FieldsDeleted, words[1].clone())));
             self.effects.push(words.to_vec());
         }
         Ok(has_changed)
@@ -151,16 +182,12 @@ impl Server {
     fn change(&mut self, words: &[Bytes]) -> Outcome {
         let remove = |items: &mut Vec<Bytes>, names: &[Bytes]| {
             let before = items.len();
-            items.retain(|item| {
-                !names
-                    .iter()
-                    .any(|name| item.split(|byte| *byte == b'=').next() == Some(name))
-            });
+            items.retain(|item| !names.iter().any(|name| name_of(item) == name));
             items.len() < before
         };
         match (&words[0][..], &words[1..]) {
             (b"PUBLISH" | b"MULTI" | b"EXEC", _) => {}
-            (b"FLUSHALL", _) => self.data.clear(),
+            (b"FLUSHALL" | b"FLUSHDB", _) => self.data.clear(),
             (b"SET", [key, value, options @ ..]) => {
                 let (old, has) = (self.get(key).map(|entry| entry.expires), |name: &str| {
                     options.iter().any(|word| word == name)
@@ -175,6 +202,7 @@ impl Server {
                 };
                 self.put(key, b's', items(value), expires);
             }
+            (b"SETNX", [key, value]) => return self.change(&["SET".into(), key.clone(), value.clone(), "NX".into()]),
             (b"MSET", pairs) => pairs
                 .chunks(2)
                 .for_each(|pair| self.put(&pair[0], b's', items(&pair[1]), None)),
@@ -219,6 +247,32 @@ impl Server {
                     }
                     true
                 });
+            }
+            (b"HPEXPIREAT", [key, at, _, _, name]) => {
+                return self.edit(key, b'h', |items| {
+                    let item = items.iter_mut().find(|item| name_of(item) == name);
+                    let timed = |item: &mut Bytes| {
+                        *item = [item.split(|byte| *byte == b'@').next().unwrap(), at]
+                            .join(&b'@')
+                            .into()
+                    };
+                    item.map(timed).is_some()
+                });
+            }
+            (b"ZADD", [key, pairs @ ..]) => {
+                return self.edit(key, b'z', |items| {
+                    let before = items.clone();
+                    for pair in pairs.chunks(2) {
+                        remove(items, &pair[1..]);
+                        items.push([&pair[1][..], &pair[0]].join(&b'=').into());
+                    }
+                    items.iter().any(|item| !before.contains(item))
+                });
+            }
+            (b"ZREM", [key, names @ ..]) => return self.edit(key, b'z', |items| remove(items, names)),
+            (b"ZREMRANGEBYSCORE", [key, _, max]) => {
+                let is_met = |item: &mut Bytes| number(&item[name_of(item).len() + 1..]) <= number(max);
+                return self.edit(key, b'z', |items| items.extract_if(.., is_met).count() > 0);
             }
             (b"SADD", [key, members @ ..]) => {
                 return self.edit(key, b'e', |items| {

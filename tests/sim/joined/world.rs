@@ -6,6 +6,7 @@ use cfgserver_test_support::chance::Chance;
 
 use super::clients::Ledger;
 use super::process::Process;
+use super::scripts::MARK;
 use super::server::{COMMAND_BYTES, Server, words};
 use crate::record::{Coverage, Story};
 
@@ -26,9 +27,11 @@ enum Fault {
     /// A side restarts from a file without its replication id: an append-only file with all data, or an older one.
     UnknownHistory,
     NoNoter,
+    /// A full side evicts a key of clients, or its mark.
+    Eviction,
 }
 
-const FAULTS: [Fault; 9] = [
+const FAULTS: [Fault; 10] = [
     Fault::Kill,
     Fault::SecondRelay,
     Fault::Cut,
@@ -38,6 +41,7 @@ const FAULTS: [Fault; 9] = [
     Fault::NoHistory,
     Fault::UnknownHistory,
     Fault::NoNoter,
+    Fault::Eviction,
 ];
 
 /// Each run has only some kinds of commands and faults: so rare meetings are frequent in some.
@@ -47,6 +51,8 @@ pub(super) struct Setup {
     pub(super) commands: Vec<u8>,
     pub(super) keys: usize,
     pub(super) items_max: usize,
+    /// The window of the rate limiter.
+    pub(super) window_ms: u64,
     faults: Vec<Fault>,
     skew_ms: [u64; 2],
 }
@@ -55,7 +61,7 @@ impl Setup {
     fn draw(chance: &mut Chance) -> Self {
         let mut some =
             |of: u8, most| Vec::from_iter((0..chance.within(1, most)).map(|_| chance.index(of.into()) as u8));
-        let (mix, commands, faults) = (some(9, 5), some(20, 8), some(14, 3));
+        let (mix, commands, faults) = (some(12, 5), some(26, 8), some(15, 3));
         let usual = RelayLimits::default();
         Self {
             limits: RelayLimits {
@@ -68,6 +74,7 @@ impl Setup {
             commands,
             keys: 1 + chance.index(3),
             items_max: *chance.pick(&[3, usize::MAX, usize::MAX]),
+            window_ms: *chance.pick(&[10, 60, 400, 2_000]),
             // The first five are more frequent.
             faults: faults
                 .into_iter()
@@ -114,6 +121,7 @@ impl World {
                 epoch: 1,
                 decider: chance.index(2),
                 fill: None,
+                flush: 0,
             },
             chance,
             now: BEGIN_MS,
@@ -260,8 +268,9 @@ impl World {
 
     fn start_noter(&mut self, at: usize) {
         let server = &mut self.servers[at];
-        server.expired.clear();
-        self.noters[at] = Some((StreamAnnotator::new(server.head()), server.stream.len()));
+        server.events.clear();
+        let mark = server.mark().map(|mark| mark.text());
+        self.noters[at] = Some((StreamAnnotator::new(server.head(), mark, true), server.stream.len()));
     }
 
     fn take_notes(&mut self) {
@@ -272,9 +281,20 @@ impl World {
                 *next += 1;
                 noter.on_command(words, *next as u64 * COMMAND_BYTES, now);
             }
-            server.expired.drain(..).for_each(|key| _ = noter.on_expired(&key));
+            server
+                .events
+                .drain(..)
+                .for_each(|(event, key)| _ = noter.on_event(event, &key));
             if noter.due_in_ms(now) == Some(0) {
-                server.stream.push(RelaySignal::Note(noter.take_note()).command());
+                let notes = noter.take_notes(now);
+                server.now = now;
+                notes.lookups.iter().for_each(|lookup| server.look_up(lookup));
+                server.stream.extend(notes.signals.iter().map(RelaySignal::command));
+            }
+            if let Some(text) = noter.evicted_mark() {
+                self.coverage.mark("mark: restored");
+                _ = server.run(&["SETNX".into(), MARK, text.clone()]);
+                server.commit();
             }
         }
     }
@@ -289,6 +309,13 @@ impl World {
             Fault::OtherDecider => self.wish.decider = at,
             Fault::NoNoter if self.noters[at].is_none() => self.start_noter(at),
             Fault::NoNoter => (self.noters[at], self.ledger.is_unordered) = (None, true),
+            Fault::Eviction => {
+                let keys = ["a", "b", "c"].map(bytes::Bytes::from);
+                // Only its own keeper can restore a mark.
+                let evicts_mark = self.noters[at].is_some() && self.chance.permille(200);
+                let key = if evicts_mark { &MARK } else { self.chance.pick(&keys) };
+                self.servers[at].evict(key);
+            }
             Fault::Failover | Fault::Flush | Fault::NoHistory | Fault::UnknownHistory => self.lose(fault, at),
         }
     }
@@ -300,6 +327,7 @@ impl World {
             .mark()
             .is_none_or(|mark| mark.filling != FillMode::No);
         if fault == Fault::Flush {
+            self.ledger.was_flushed = true;
             _ = self.server(at).run(&words("FLUSHALL"));
             self.server(at).commit();
         } else {

@@ -25,7 +25,7 @@ pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     }
 }
 
-/// `[<name> [COMPARE|BIG|FILL <pool>|CHECK [<time>]]]`
+/// `[<name> [COMPARE|BIG|FLUSH|FILL <pool>|CHECK [<time>]]]`
 pub(super) fn joined(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let pool = |name: &Bytes| PoolName::new(name).map_err(errors::refused);
     let verb = args.get(3).map(|verb| verb.to_ascii_lowercase());
@@ -33,6 +33,7 @@ pub(super) fn joined(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Res
         (None, _) => JoinedAction::Show,
         (Some(b"compare"), []) => JoinedAction::Compare,
         (Some(b"big"), []) => JoinedAction::Big,
+        (Some(b"flush"), []) => JoinedAction::Flush,
         (Some(b"fill"), [filled]) => JoinedAction::Fill(pool(filled)?),
         (Some(b"check"), []) => JoinedAction::Check(CHECK_MS),
         (Some(b"check"), [time]) => {

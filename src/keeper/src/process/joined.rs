@@ -2,7 +2,7 @@
 //!
 //! | scope | module | job |
 //! |---|---|---|
-//! | each joined group in its region | `notes` | Publishes when writes arrived, and which deletions were expiries. |
+//! | each joined group in its region | `notes` | Publishes what the stream does not show, and restores an evicted mark. |
 //! | each assigned pair | `relay` | Claims both sides (`begin`), reads both streams, and writes to both primaries. |
 //! | | `keys` | Scans all keys, for the initial sync and to compare both sides. |
 //! | | `account` | Collects the statistics to report. |
@@ -197,7 +197,7 @@ async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair
         let Err(halt) = tokio::select! {
             ended = running => ended,
             changed = wanted.wait_for(|now| !is_same_task(now, &pair)) => match changed {
-                Ok(_) => Err(RelayStopReason::Restart("a group has another primary, or login")),
+                Ok(_) => Err(RelayStopReason::Restart("a group has another primary or login, or is to be flushed")),
                 Err(_) => return,
             },
         };
@@ -222,6 +222,7 @@ async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair
 fn is_same_task(one: &RelayPair, other: &RelayPair) -> bool {
     let mut sides = one.sides.iter().zip(&other.sides);
     one.epoch == other.epoch
+        && one.flush <= other.flush
         && sides
             .all(|(one, other)| (&one.group, one.primary, &one.login) == (&other.group, other.primary, &other.login))
 }

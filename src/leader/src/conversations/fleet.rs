@@ -47,6 +47,10 @@ pub async fn apply_fleet(
         let request = &host_names::locate_fleet(context, &state, request).await;
         let replies = ask(context, term, &state, request).await;
         let (mut plan, change) = make_plan(context, term, &state, request, &replies);
+        let lacks_keeper = || fleet::lacks_keeper(&make_plan(context, term, &state, request, &replies).0);
+        if fleet::lacks_keeper(&plan) && super::joined::wait_for_keepers(context, lacks_keeper).await {
+            continue;
+        }
         if !request.apply {
             return WriteReply::document(&plan);
         }

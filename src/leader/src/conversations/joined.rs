@@ -2,11 +2,12 @@
 //! pools that a fleet plan would join.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_model::pools::{PoolName, StreamCheck};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, RequestedBy, Timestamp};
+use cfgserver_model::{Address, DurationMs, RequestedBy, Timestamp};
 use cfgserver_relay::{JoinedAction, JoinedRequest, JoinedStatus, PERMISSIONS_SCRIPT};
 use cfgserver_state::{Command, JoinedChange, Regions, State};
 
@@ -14,6 +15,9 @@ use super::checked_change::CheckedChange;
 use super::{LeaderContext, QUERY_TIMEOUT, all};
 use crate::fleet::{FleetRequest, JoinedInstance, instances_to_be_joined};
 use crate::messages::{WriteError, WriteReply};
+
+const KEEPER_WAIT_MS: DurationMs = 4_000;
+const KEEPER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Handles `CFG JOINED`: commits the requested change, if any, and returns the status.
 pub(super) async fn handle_request(
@@ -63,6 +67,7 @@ fn change_for(state: &State, wanted: &JoinedRequest, now: Timestamp) -> Result<O
     Ok(match &wanted.action {
         JoinedAction::Show | JoinedAction::Check(_) => None,
         JoinedAction::Compare => Some(JoinedChange::Compare { name }),
+        JoinedAction::Flush => Some(JoinedChange::Flush { name }),
         JoinedAction::Big => Some(JoinedChange::Big { name }),
         JoinedAction::Fill(pool) if joined.side_of(pool).is_some() => Some(JoinedChange::Fill {
             name,
@@ -95,6 +100,19 @@ fn checked_pools(state: &State, name: &PoolName) -> Result<BTreeSet<PoolName>, S
         )),
         false => Ok(pools),
     }
+}
+
+/// Waits while a plan `is_refused` for lack of a keeper, as long as one that has just started needs
+/// to report. Returns whether the refusal is over.
+pub(super) async fn wait_for_keepers(context: &dyn LeaderContext, is_refused: impl Fn() -> bool) -> bool {
+    let began = context.now();
+    while context.now().since(began) < KEEPER_WAIT_MS {
+        context.sleep(KEEPER_POLL_INTERVAL).await;
+        if !is_refused() {
+            return true;
+        }
+    }
+    false
 }
 
 /// Reads INFO and permissions from the instances of pools that the file newly joins.

@@ -8,22 +8,20 @@ use cfgserver_model::pools::{JoinedPair, Pool, PoolConfig, PoolName, PoolServer}
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size, shell};
 use cfgserver_model::{Address, Group, GroupName, InstanceConnectInfo, InstanceInfo};
-use cfgserver_relay::has_expired_events;
+use cfgserver_relay::{has_expired_events, with_key_events};
 use cfgserver_state::keepers::EXAMPLES_MAX;
 use cfgserver_state::{AppliedJoined, Regions, State};
 
 use super::effects::abbreviate_names;
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::FileSettings;
-use super::{FleetRequest, RefusalCode};
+use super::{FleetPlan, FleetRequest, RefusalCode};
 
 /// Smallest `repl-backlog-size` that draws no warning. With less, a restarting keeper gets a gap in
 /// its history after a few seconds of writes.
 const BACKLOG_BYTES_MIN: u64 = 16 << 20;
 
-/// Shown in every plan that covers joined pools, so that it also reaches operators who have joined them already.
-const PREVIEW: &str = "Joined pools are a preview and can lose acknowledged writes. Do not use them for caches, rate \
-                       limits or presence: see docs/joined-pools.md.";
+const NO_KEEPER: &str = "no keeper runs in";
 
 /// INFO and permissions of an instance in a pool that is to be joined.
 #[derive(Clone, Debug)]
@@ -127,6 +125,15 @@ pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<Inst
     logins
 }
 
+/// Whether a plan is refused because a region has no keeper.
+pub fn lacks_keeper(plan: &FleetPlan) -> bool {
+    let mut refusals = plan
+        .refused
+        .iter()
+        .filter(|refusal| refusal.code == RefusalCode::CannotJoin);
+    refusals.any(|refusal| refusal.as_reply().contains(NO_KEEPER))
+}
+
 fn refuse(draft: &mut FleetPlanDraft<'_>, name: &PoolName, why: impl std::fmt::Display) {
     draft.refuse(
         RefusalCode::CannotJoin,
@@ -147,9 +154,6 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
             .iter()
             .filter(|(_, pools)| is_covered(request, pools)),
     );
-    if all.values().any(|pools| is_covered(request, pools)) {
-        draft.plan.mind.push(PREVIEW.to_owned());
-    }
     for pool in &request.fill {
         if !all.values().any(|pools| pools.contains(pool)) {
             draft.refuse(
@@ -168,6 +172,14 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
                 continue;
             }
         };
+        if is_covered(request, pools) {
+            let groups = sides.iter().flat_map(|(pool, _)| groups_of(&pool.config));
+            let mut groups = groups.filter_map(|group| after.group_named(group.as_str()));
+            draft
+                .plan
+                .mind
+                .extend(groups.find_map(|group| events_warning(after, group)));
+        }
         let regions = sides.map(|(_, region)| region.to_owned());
         let known = state.joins().pools.get(name);
         if known.is_some_and(|known| known.pools == *pools && known.regions == regions) {
@@ -325,6 +337,15 @@ fn events_fault(state: &State, group: &Group) -> Option<String> {
     })
 }
 
+/// Returns a warning if the desired `notify-keyspace-events` lacks events that keepers would add.
+fn events_warning(state: &State, group: &Group) -> Option<String> {
+    let (events, source) = state.desired_redis_settings(group).remove("notify-keyspace-events")?;
+    Some(format!(
+        "Set notify-keyspace-events in {source} to \"{}\". Otherwise evicted keys and expired hash fields are deleted in both regions.",
+        with_key_events(events)?
+    ))
+}
+
 /// Checks the instances of newly joined pools. Returns the side that receives the initial sync.
 fn check_new(
     draft: &mut FleetPlanDraft<'_>,
@@ -338,7 +359,7 @@ fn check_new(
         let is_there = |keeper: &Address| Regions::of(after).is_some_and(|regions| regions.of_ip(keeper.ip) == region);
         if !around.keepers.iter().any(is_there) {
             reasons.push(format!(
-                "no keeper runs in {region}: start one there (cfgserver keeper --help)"
+                "{NO_KEEPER} {region}: start one there (cfgserver keeper --help)"
             ));
         }
         for address in groups_of(&pool.config)
@@ -434,11 +455,9 @@ fn warnings(
         );
         lines.extend((!which.is_empty()).then(|| format!("{which}: {text}")));
     };
-    let evicts =
-        |its: &JoinedInstance| its.info.memory.limit > 0 && its.field("maxmemory_policy") != Some("noeviction");
     warn(
-        &evicts,
-        "maxmemory-policy is not noeviction. A key that one region evicts is deleted in both.",
+        &|its| its.info.release.reports_past_times_as_expiry(),
+        "Valkey reports EXPIRE with a time in the past as an expiry, so the other region restores the key. Delete with DEL.",
     );
     let has_others = |its: &JoinedInstance| keys_per_database(&its.text).into_keys().any(|database| database != 0);
     warn(&has_others, "keys in other databases than 0 are not passed on.");
@@ -472,6 +491,6 @@ fn warnings(
             )
         }));
     }
-    lines.push("Keepers add E and x to notify-keyspace-events of the primaries.".to_owned());
+    lines.push("Keepers add E, x, e and h to notify-keyspace-events of the primaries.".to_owned());
     lines
 }

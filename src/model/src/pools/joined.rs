@@ -47,6 +47,9 @@ pub struct JoinedPair {
     pub compare: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub big: u64,
+    /// When an operator requested that both regions be emptied; 0 once that is over.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub flush: u64,
 }
 
 /// A dry run for joining pools: keepers read the replication streams of `pools` and count the

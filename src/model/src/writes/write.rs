@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use super::CommandEffect;
+use super::{CommandEffect, Score};
 
 /// Maximum number of arguments per command. Lua passes at most 8,000 to a command, and aborts the
 /// script on a longer one.
@@ -32,6 +32,8 @@ pub enum KeyPart {
     Time,
     /// One member of the value: a hash field, a set or sorted set member, or a string's contents.
     Member(MemberType, Bytes),
+    /// The members of a sorted set with scores up to [`KeyTouch::score`].
+    Scores,
 }
 
 /// How a write accesses a part of a key.
@@ -39,9 +41,10 @@ pub enum KeyPart {
 pub enum AccessKind {
     /// Overwrites the part; the result does not depend on its previous value.
     Replaces,
-    /// Overwrites or removes the part, with a result that depends on the rest of the key: removing
-    /// the last member deletes the key.
+    /// Overwrites some of the part, or overwrites it only under a condition.
     Edits,
+    /// Removes a member. Removing the last one deletes the key with its time to live.
+    Removes,
     /// A commutative addition: the order of several does not matter.
     Adds,
     /// The result depends on the previous value.
@@ -56,6 +59,33 @@ pub struct KeyTouch {
     pub key: Bytes,
     pub part: KeyPart,
     pub way: AccessKind,
+    /// The score that a member gets, or the highest score that is removed.
+    pub score: Option<Score>,
+}
+
+impl KeyTouch {
+    pub fn new(key: &Bytes, part: KeyPart, way: AccessKind) -> Self {
+        Self {
+            key: key.clone(),
+            part,
+            way,
+            score: None,
+        }
+    }
+
+    /// Whether the access discards what another write has put there.
+    pub fn overwrites(&self) -> bool {
+        matches!(self.way, AccessKind::Replaces | AccessKind::Edits | AccessKind::Removes)
+    }
+
+    pub fn replaces_key(&self) -> bool {
+        self.part == KeyPart::Whole && self.way == AccessKind::Replaces
+    }
+
+    /// Whether the access increments a counter.
+    pub fn counts(&self) -> bool {
+        self.way == AccessKind::Adds && !matches!(self.part, KeyPart::Member(MemberType::Set, _))
+    }
 }
 
 /// The inputs on which a write's result for a key depends.
@@ -89,6 +119,27 @@ pub struct WriteCommand {
 struct VariadicArgs {
     first: usize,
     step: usize,
+    /// Whether the argument before the first run is the number of runs.
+    is_counted: bool,
+}
+
+impl VariadicArgs {
+    fn new(first: usize, step: usize) -> Self {
+        Self {
+            first,
+            step,
+            is_counted: false,
+        }
+    }
+
+    /// Returns the command `args` with `tail` in place of its own.
+    fn with_tail(self, args: &[Bytes], tail: impl Iterator<Item = Bytes>) -> Vec<Bytes> {
+        let mut args = Vec::from_iter(args[..self.first].iter().cloned().chain(tail));
+        if self.is_counted {
+            args[self.first - 1] = ((args.len() - self.first) / self.step).to_string().into();
+        }
+        args
+    }
 }
 
 /// The argument layout of a known write command.
@@ -101,8 +152,10 @@ enum ArgLayout {
     Members(MemberType, AccessKind, usize, usize),
     /// Elements, starting at this index.
     Elements(usize),
-    /// `HSETEX`
-    Fields,
+    /// Options, then `FIELDS`, a count and the fields of a hash, with this many arguments each.
+    Fields(AccessKind, usize),
+    /// `ZREMRANGEBYSCORE`
+    Scores,
     Counter,
     /// Increments the member at this index.
     MemberCounter(MemberType, usize),
@@ -134,14 +187,17 @@ fn form(name: &[u8]) -> Option<ArgLayout> {
         b"ZINCRBY" => ArgLayout::MemberCounter(MemberType::SortedSet, 3),
         b"HSET" | b"HMSET" => ArgLayout::Members(MemberType::Hash, AccessKind::Replaces, 2, 0),
         b"HSETNX" => ArgLayout::Members(MemberType::Hash, AccessKind::Changes, 2, 0),
-        b"HDEL" => ArgLayout::Members(MemberType::Hash, AccessKind::Edits, 1, 0),
+        b"HDEL" => ArgLayout::Members(MemberType::Hash, AccessKind::Removes, 1, 0),
         b"SADD" => ArgLayout::Members(MemberType::Set, AccessKind::Adds, 1, 0),
-        b"SREM" => ArgLayout::Members(MemberType::Set, AccessKind::Edits, 1, 0),
+        b"SREM" => ArgLayout::Members(MemberType::Set, AccessKind::Removes, 1, 0),
         b"ZADD" => ArgLayout::Members(MemberType::SortedSet, AccessKind::Replaces, 2, 1),
-        b"ZREM" => ArgLayout::Members(MemberType::SortedSet, AccessKind::Edits, 1, 0),
+        b"ZREM" => ArgLayout::Members(MemberType::SortedSet, AccessKind::Removes, 1, 0),
         b"RPUSH" | b"LPUSH" | b"RPUSHX" | b"LPUSHX" | b"PFADD" | b"XDEL" => ArgLayout::Elements(2),
         b"XACK" => ArgLayout::Elements(3),
-        b"HSETEX" => ArgLayout::Fields,
+        b"HSETEX" => ArgLayout::Fields(AccessKind::Replaces, 2),
+        b"HPEXPIREAT" | b"HPERSIST" => ArgLayout::Fields(AccessKind::Edits, 1),
+        b"HGETDEL" => ArgLayout::Fields(AccessKind::Removes, 1),
+        b"ZREMRANGEBYSCORE" => ArgLayout::Scores,
         b"PEXPIREAT" | b"PERSIST" => ArgLayout::Time,
         b"RESTORE" => ArgLayout::Restore,
         b"SUNIONSTORE" | b"SINTERSTORE" | b"SDIFFSTORE" | b"PFMERGE" => ArgLayout::Store(2),
@@ -149,8 +205,8 @@ fn form(name: &[u8]) -> Option<ArgLayout> {
         b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" => ArgLayout::CountedStore,
         b"COPY" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => ArgLayout::Source(1),
         b"ZRANGESTORE" | b"GEOSEARCHSTORE" => ArgLayout::Source(2),
-        // A member or a second key whose time has passed is removed without a trace.
-        b"SORT" | b"HPEXPIREAT" | b"MSETEX" => ArgLayout::Unknown,
+        // A second key whose time has passed is removed without a trace.
+        b"SORT" | b"MSETEX" => ArgLayout::Unknown,
         _ => return None,
     })
 }
@@ -181,10 +237,10 @@ impl WriteCommand {
     pub fn deletion(key: Bytes) -> Self {
         Self {
             args: vec![Bytes::from_static(b"DEL"), key.clone()],
-            touches: smallvec![touch(&key, KeyPart::Whole, AccessKind::Replaces)],
+            touches: smallvec![KeyTouch::new(&key, KeyPart::Whole, AccessKind::Replaces)],
             reach: WriteDependency::Own,
             sets_expiry: false,
-            repeated: Some(VariadicArgs { first: 1, step: 1 }),
+            repeated: Some(VariadicArgs::new(1, 1)),
         }
     }
 
@@ -192,7 +248,7 @@ impl WriteCommand {
         let CommandEffect::Write(keys) = CommandEffect::of(&self.args) else {
             return;
         };
-        let whole = |key| touch(&Bytes::copy_from_slice(key), KeyPart::Whole, AccessKind::Changes);
+        let whole = |key| KeyTouch::new(&Bytes::copy_from_slice(key), KeyPart::Whole, AccessKind::Changes);
         self.touches.extend(keys.into_iter().map(whole));
         if self.touches.len() > 1 && self.reach == WriteDependency::Own {
             self.reach = WriteDependency::Linked;
@@ -210,42 +266,74 @@ impl WriteCommand {
         let value = KeyPart::Member(MemberType::String, Bytes::new());
         let (part, way) = match form {
             ArgLayout::Keys(step) => {
-                self.repeated = Some(VariadicArgs { first: 1, step });
+                self.repeated = Some(VariadicArgs::new(1, step));
                 let keys = words[1..].iter().step_by(step);
                 self.touches
-                    .extend(keys.map(|key| touch(key, KeyPart::Whole, AccessKind::Replaces)));
+                    .extend(keys.map(|key| KeyTouch::new(key, KeyPart::Whole, AccessKind::Replaces)));
                 return Some(());
             }
-            // The options of `ZADD` stand where its first score would.
-            ArgLayout::Members(.., step, 1) if is_zadd_option(words.get(2)?) => {
+            ArgLayout::Members(MemberType::SortedSet, AccessKind::Replaces, step, _) => {
+                // The options of `ZADD` stand where its first score would.
                 let first = 2 + words[2..].iter().position(|word| !is_zadd_option(word))?;
-                self.repeated = Some(VariadicArgs { first, step });
+                self.repeated = Some(VariadicArgs::new(first, step));
                 let is_plain = words[2..first].iter().all(|word| word.eq_ignore_ascii_case(b"CH"));
                 let way = if is_plain {
                     AccessKind::Replaces
                 } else {
                     AccessKind::Changes
                 };
-                let member = |name: &Bytes| touch(key, KeyPart::Member(MemberType::SortedSet, name.clone()), way);
-                self.touches.extend(words[first + 1..].iter().step_by(step).map(member));
+                self.touches
+                    .extend(words[first..].chunks_exact(step).map(|pair| KeyTouch {
+                        score: Score::parse(&pair[0]).filter(|_| is_plain),
+                        ..KeyTouch::new(key, KeyPart::Member(MemberType::SortedSet, pair[1].clone()), way)
+                    }));
                 return ((words.len() - first) % step == 0).then_some(());
             }
             ArgLayout::Members(kind, way, step, place) => {
                 if words.len() < 3 || (words.len() - 2) % step != 0 {
                     return None;
                 }
-                self.repeated = Some(VariadicArgs { first: 2, step });
+                self.repeated = Some(VariadicArgs::new(2, step));
                 let members = words[2 + place..].iter().step_by(step);
                 self.touches
-                    .extend(members.map(|member| touch(key, KeyPart::Member(kind, member.clone()), way)));
+                    .extend(members.map(|member| KeyTouch::new(key, KeyPart::Member(kind, member.clone()), way)));
                 return Some(());
             }
-            ArgLayout::Fields if is_replicated_hincrbyfloat(words) => (
-                KeyPart::Member(MemberType::Hash, words[5].clone()),
-                AccessKind::Replaces,
-            ),
+            ArgLayout::Fields(way, step) => {
+                let first = 4 + words[2..]
+                    .iter()
+                    .position(|word| word.eq_ignore_ascii_case(b"FIELDS"))?;
+                let has = |option: &str| {
+                    words[2..first]
+                        .iter()
+                        .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+                };
+                let length = number::<usize>(words.get(first - 1)?)?.checked_mul(step)?;
+                // These conditions concern all fields together.
+                if words.len() - first != length || step == 2 && ["FNX", "FXX", "NX", "XX"].into_iter().any(has) {
+                    self.reach = WriteDependency::Unknown;
+                    return None;
+                }
+                let way = if has("KEEPTTL") { AccessKind::Edits } else { way };
+                self.sets_expiry = self.is("HPEXPIREAT") || has("PXAT");
+                self.repeated = Some(VariadicArgs {
+                    is_counted: true,
+                    ..VariadicArgs::new(first, step)
+                });
+                let field = |name: &Bytes| KeyTouch::new(key, KeyPart::Member(MemberType::Hash, name.clone()), way);
+                self.touches.extend(words[first..].iter().step_by(step).map(field));
+                return Some(());
+            }
+            ArgLayout::Scores => {
+                let max = words.get(3)?;
+                self.touches.push(KeyTouch {
+                    score: Some(Score::parse(max.strip_prefix(b"(").unwrap_or(max))?),
+                    ..KeyTouch::new(key, KeyPart::Scores, AccessKind::Changes)
+                });
+                return Some(());
+            }
             ArgLayout::Elements(first) => {
-                self.repeated = Some(VariadicArgs { first, step: 1 });
+                self.repeated = Some(VariadicArgs::new(first, 1));
                 (KeyPart::Whole, AccessKind::Changes)
             }
             ArgLayout::Counter => (value, AccessKind::Adds),
@@ -295,12 +383,12 @@ impl WriteCommand {
             ArgLayout::Store(from) => return self.read_sources(from..words.len()),
             ArgLayout::CountedStore => return self.read_sources(3..number::<usize>(words.get(2)?)?.checked_add(3)?),
             ArgLayout::Source(place) => return self.read_sources(place..place + 1),
-            ArgLayout::Unknown | ArgLayout::Fields => {
+            ArgLayout::Unknown => {
                 self.reach = WriteDependency::Unknown;
                 return None;
             }
         };
-        self.touches.push(touch(key, part, way));
+        self.touches.push(KeyTouch::new(key, part, way));
         Some(())
     }
 
@@ -308,8 +396,11 @@ impl WriteCommand {
         self.change_whole_keys();
         self.reach = WriteDependency::Linked;
         let sources = self.args.get(places).filter(|_| !self.touches.is_empty())?;
-        self.touches
-            .extend(sources.iter().map(|key| touch(key, KeyPart::Whole, AccessKind::Reads)));
+        self.touches.extend(
+            sources
+                .iter()
+                .map(|key| KeyTouch::new(key, KeyPart::Whole, AccessKind::Reads)),
+        );
         Some(())
     }
 
@@ -319,6 +410,48 @@ impl WriteCommand {
 
     pub fn is_deletion(&self) -> bool {
         self.is("DEL") || self.is("UNLINK")
+    }
+
+    /// Whether the command builds on the key's value and keeps its time to live, like `INCR` or
+    /// `HSET`. Where the key is missing, it creates one that never expires.
+    pub fn is_partial(&self) -> bool {
+        const OTHERS: [&str; 14] = [
+            "HPEXPIREAT",
+            "HPERSIST",
+            "LPOP",
+            "LREM",
+            "LTRIM",
+            "RESTORE",
+            "RPOP",
+            "SETNX",
+            "XACK",
+            "XDEL",
+            "XGROUP",
+            "XTRIM",
+            "ZPOPMAX",
+            "ZPOPMIN",
+        ];
+        let first = &self.touches[0];
+        let builds_on_key = match first.part {
+            KeyPart::Whole => first.way == AccessKind::Changes && !self.is("SET"),
+            KeyPart::Member(..) => first.way != AccessKind::Removes,
+            KeyPart::Time | KeyPart::Scores => false,
+        };
+        let is_first_arg = self.reach == WriteDependency::Own && first.key == self.args[1];
+        builds_on_key && is_first_arg && !OTHERS.iter().any(|name| self.is(name))
+    }
+
+    /// Whether the command removes members, and so may remove its key.
+    pub fn removes_members(&self) -> bool {
+        self.touches[0].way == AccessKind::Removes || self.touches[0].part == KeyPart::Scores
+    }
+
+    /// Returns the hash fields that the command names.
+    pub fn fields(&self) -> impl Iterator<Item = &Bytes> {
+        self.touches.iter().filter_map(|touch| match &touch.part {
+            KeyPart::Member(MemberType::Hash, name) => Some(name),
+            _ => None,
+        })
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
@@ -333,13 +466,13 @@ impl WriteCommand {
     /// remains. A command that cannot be split is kept only if all are selected.
     pub fn filter(&self, mut is_wanted: impl FnMut(&KeyTouch) -> bool) -> Option<Self> {
         let repeated = self.repeated.filter(|_| self.touches.len() > 1);
-        let Some(VariadicArgs { first, step }) = repeated else {
+        let Some(repeated) = repeated else {
             return self.touches.iter().all(is_wanted).then(|| self.clone());
         };
-        let parts = self.args[first..].chunks(step).zip(&self.touches);
+        let parts = self.args[repeated.first..].chunks(repeated.step).zip(&self.touches);
         let parts = parts.filter(|(_, touch)| is_wanted(touch)).flat_map(|(words, _)| words);
-        let words: Vec<Bytes> = self.args[..first].iter().chain(parts).cloned().collect();
-        Self::of(Some(words).filter(|words| words.len() > first)?)
+        let words = repeated.with_tail(&self.args, parts.cloned());
+        Self::of(Some(words).filter(|words| words.len() > repeated.first)?)
     }
 
     /// Splits the command into equivalent commands of at most [`ARGS_MAX`] arguments. Returns
@@ -348,9 +481,13 @@ impl WriteCommand {
         if self.args.len() <= ARGS_MAX {
             return Some(smallvec![self.args.clone()]);
         }
-        let VariadicArgs { first, step } = self.repeated?;
-        let rests = self.args[first..].chunks((ARGS_MAX - first) / step * step);
-        Some(rests.map(|rest| [&self.args[..first], rest].concat()).collect())
+        let repeated @ VariadicArgs { first, step, .. } = self.repeated?;
+        let tails = self.args[first..].chunks((ARGS_MAX - first) / step * step);
+        Some(
+            tails
+                .map(|tail| repeated.with_tail(&self.args, tail.iter().cloned()))
+                .collect(),
+        )
     }
 }
 
@@ -367,11 +504,6 @@ fn is_zadd_option(word: &[u8]) -> bool {
         .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
-fn touch(key: &Bytes, part: KeyPart, way: AccessKind) -> KeyTouch {
-    let key = key.clone();
-    KeyTouch { key, part, way }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -386,6 +518,7 @@ mod tests {
         let touch = |touch: &KeyTouch| match &touch.part {
             KeyPart::Whole => format!("{:?} {}", touch.way, text(&touch.key)),
             KeyPart::Time => format!("{:?} time of {}", touch.way, text(&touch.key)),
+            KeyPart::Scores => format!("{:?} scores of {}", touch.way, text(&touch.key)),
             KeyPart::Member(_, member) => format!("{:?} {}.{}", touch.way, text(&touch.key), text(member)),
         };
         let mut parts: Vec<String> = write.touches.iter().map(touch).collect();
@@ -411,9 +544,16 @@ mod tests {
             ("ZINCRBY k 2 m", "Adds k.m"),
             ("ZINCRBY k 0.1 m", "Changes k.m"),
             ("HSET k a 1 b 2", "Replaces k.a, Replaces k.b"),
-            ("HSETEX k KEEPTTL FIELDS 1 a 1.5", "Replaces k.a"),
-            ("HSETEX k PXAT 5 FIELDS 1 a 1", "Changes k, Unknown"),
-            ("HDEL k a b", "Edits k.a, Edits k.b"),
+            ("HSETEX k KEEPTTL FIELDS 1 a 1.5", "Edits k.a"),
+            ("HSETEX k PXAT 5 FIELDS 1 a 1", "Replaces k.a, timed"),
+            ("HSETEX k FNX FIELDS 1 a 1", "Changes k, Unknown"),
+            (
+                "HPEXPIREAT k 5 NX FIELDS 2 a FIELDS",
+                "Edits k.a, Edits k.FIELDS, timed",
+            ),
+            ("HGETDEL k FIELDS 1 a", "Removes k.a"),
+            ("HDEL k a b", "Removes k.a, Removes k.b"),
+            ("ZREMRANGEBYSCORE k -inf (5", "Changes scores of k"),
             ("SADD k a", "Adds k.a"),
             ("ZADD k -inf a 2 b", "Replaces k.a, Replaces k.b"),
             ("ZADD k gt CH 1 a 2 b", "Changes k.a, Changes k.b"),
@@ -440,12 +580,23 @@ mod tests {
     }
 
     #[test]
+    fn partial_writes_are_those_that_create_a_key_without_its_time_to_live() {
+        for command in ["INCR k", "HSET k a 1", "SET k v KEEPTTL", "RPUSH k a", "SETBIT k 1 1"] {
+            assert!(write(command).unwrap().is_partial(), "{command}");
+        }
+        for command in ["SET k v NX", "DEL k", "SREM k a", "PERSIST k", "RENAME k l", "LPOP k"] {
+            assert!(!write(command).unwrap().is_partial(), "{command}");
+        }
+    }
+
+    #[test]
     fn a_command_is_divided_by_members_and_by_length() {
         let is_not_a =
             |touch: &KeyTouch| touch.key != "a" && !matches!(&touch.part, KeyPart::Member(_, name) if name == "a");
         for (command, rest) in [
             ("ZADD k 1 a 2 b", write("ZADD k 2 b")),
             ("MSET a 1 b 2", write("MSET b 2")),
+            ("HPEXPIREAT k 5 FIELDS 2 a b", write("HPEXPIREAT k 5 FIELDS 1 b")),
             ("HDEL k a a", None),
             ("RENAME a b", None),
             ("RPUSH k a b", write("RPUSH k a b")),

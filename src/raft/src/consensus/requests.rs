@@ -13,7 +13,7 @@ use cfgserver_leader::messages::{AdminRequest, Write};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::{GroupName, RedisClusterConfig, RequestedBy, Revision, settings};
 use cfgserver_relay::JoinedAction;
-use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, Command};
+use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, Command, FLUSH_LEVEL};
 
 use super::leader_api::{LeaderApi, WriteFuture};
 use crate::peers::LinkPurpose;
@@ -149,6 +149,7 @@ impl<'a> RequestRow<'a> {
                     PlannedRequest::Drain(drain) => (3, !drain.check),
                     PlannedRequest::Members(_) => (3, true),
                     PlannedRequest::RedisCluster(request) => (request.action.level(), !request.check),
+                    PlannedRequest::Joined(request) if request.action == JoinedAction::Flush => (FLUSH_LEVEL, true),
                     PlannedRequest::Joined(request) => (5, request.action != JoinedAction::Show),
                     PlannedRequest::Missing(_) => (5, false),
                     PlannedRequest::Status => (3, false),

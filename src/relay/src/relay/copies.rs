@@ -1,17 +1,18 @@
 //! Settles keys by copying the decider's value to the follower, at the stream offset where it was
 //! read. Fills and repairs use the same mechanism.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{AccessKind, WriteCommand, WriteDependency};
+use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency};
 
 use super::unsettled::{BigKey, Conflict, CopyStage};
 use super::{Relay, RelayOrder, RelaySide};
 use crate::batch::{BatchStep, CopyRequest, KeyDump};
 use crate::mark::{FillMode, is_relay_key};
-use crate::signal::RelaySignal;
+use crate::signal::{KeyExpiry, RelaySignal};
+use crate::touched::KeyWrites;
 
 /// Minimum interval before a copy request that is not full. Otherwise a key that both sides write
 /// constantly would saturate the link.
@@ -26,6 +27,19 @@ impl Relay {
         self.unwatch(key);
         if self.unsettled.add(key) {
             self.spread(vec![Bytes::copy_from_slice(key)]);
+        }
+    }
+
+    /// Like [`Relay::unsettle`] if only the member or the expiry time that `touch` names may differ.
+    pub(super) fn unsettle_part(&mut self, touch: &KeyTouch) {
+        let member = match &touch.part {
+            KeyPart::Member(_, name) => Some(name),
+            KeyPart::Time => None,
+            KeyPart::Whole | KeyPart::Scores => return self.unsettle(&touch.key),
+        };
+        self.unwatch(&touch.key);
+        if self.unsettled.add_part(&touch.key, member) {
+            self.spread(vec![touch.key.clone()]);
         }
     }
 
@@ -55,8 +69,10 @@ impl Relay {
         }
     }
 
-    /// Records concurrent writes to `key` whose order matters, and unsettles the key.
-    pub(super) fn conflict(&mut self, key: &Bytes, write: &WriteCommand, side: RelaySide) {
+    /// Records concurrent writes whose order matters, and unsettles the key or the part of it that
+    /// `touch` names.
+    pub(super) fn conflict(&mut self, touch: &KeyTouch, is_whole: bool, write: &WriteCommand, side: RelaySide) {
+        let key = &touch.key;
         if self.unsettled.stage(key).is_none() {
             let command = String::from_utf8_lossy(&write.args[0]).to_uppercase();
             *self.counts.conflicts.entry(command.clone()).or_default() += 1;
@@ -69,7 +85,11 @@ impl Relay {
                 at_ms: self.now_ms,
             });
         }
-        self.unsettle(key);
+        if is_whole {
+            self.unsettle(key)
+        } else {
+            self.unsettle_part(touch)
+        }
     }
 
     /// Unsettles the keys of a write whose result may differ between the sides, regardless of
@@ -80,7 +100,7 @@ impl Relay {
             write
                 .touches
                 .iter()
-                .any(|touch| matches!(touch.way, AccessKind::Edits | AccessKind::Changes))
+                .any(|touch| matches!(touch.way, AccessKind::Edits | AccessKind::Removes | AccessKind::Changes))
         };
         if write.reach == WriteDependency::Unknown || self.filling() != FillMode::No && may_remove() {
             write.keys().for_each(|key| self.unsettle(key));
@@ -102,34 +122,41 @@ impl Relay {
 
     /// Whether a copy request may be sent. A copy taken before the follower's backlog has reached
     /// the decider would show the follower's clients stale values.
-    fn may_ask(&self) -> bool {
-        let is_caught_up = self.last_echo.is_some() && !self.has_unsent() && !self.flights.is_spilled();
+    pub(super) fn may_ask(&self) -> bool {
+        let is_caught_up = self.last_echo.is_some() && !self.has_backlog() && !self.flights.is_spilled();
         self.may_copy && is_caught_up && self.questions.len() < QUESTIONS_MAX
     }
 
     pub(super) fn ask(&mut self) {
         self.ask_big();
+        self.ask_members();
         while self.may_ask() && self.unsettled.waiting() > 0 {
             let is_full = self.unsettled.waiting() >= self.limits.keys_per_request;
             if !is_full && self.now_ms.abs_diff(self.asked.1) < COPY_REQUEST_INTERVAL_MS {
                 return;
             }
             let keys = self.unsettled.ask(self.limits.keys_per_request, self.asked.0 + 1);
-            self.put_question(keys, false);
+            self.put_question(keys, false, None);
         }
     }
 
-    fn put_question(&mut self, keys: Vec<Bytes>, takes_big: bool) {
+    pub(super) fn put_question(
+        &mut self,
+        keys: Vec<Bytes>,
+        includes_big: bool,
+        members: Option<(MemberType, Vec<Bytes>)>,
+    ) {
         let number = self.asked.0 + 1;
         self.asked = (number, self.now_ms);
-        self.questions.insert(number, (keys.clone(), None));
-        let relay = self.first[0].stamp.relay;
-        self.orders.push(RelayOrder::RequestCopies(CopyRequest {
-            relay,
+        let request = CopyRequest {
+            relay: self.first[0].stamp.relay,
             number,
             keys,
-            includes_big: takes_big,
-        }));
+            includes_big,
+            members,
+        };
+        self.questions.insert(number, (request.clone(), None));
+        self.orders.push(RelayOrder::RequestCopies(request));
     }
 
     /// Requests a copy of all currently unsettled keys, including big ones.
@@ -149,7 +176,7 @@ impl Relay {
             && self.now_ms.abs_diff(self.big_answered_ms) >= BIG_APART_MS
             && let Some(key) = self.unsettled.ask_big(self.asked.0 + 1)
         {
-            self.put_question(vec![key], true);
+            self.put_question(vec![key], true, None);
             self.big_question = self.asked.0;
         }
     }
@@ -157,54 +184,65 @@ impl Relay {
     /// Sends the values of copy request `number` to the follower. The follower's in-flight writes
     /// are replayed after the copy, because the decider will apply them in that order.
     pub(super) fn copy_at_fence(&mut self, number: u64, end: u64) {
-        let Some((keys, values)) = self.questions.remove(&number) else {
+        let Some((request, values)) = self.questions.remove(&number) else {
             return;
         };
         if number == self.big_question {
             self.big_answered_ms = self.now_ms;
         }
         let mut values = values.into_iter().flatten();
-        let mut in_flight = BTreeSet::new();
+        let mut in_flight = BTreeMap::new();
         self.to_follower.push(BatchStep::Run(RelaySignal::Copies.command()));
-        for key in keys {
+        if let Some((kind, names)) = request.members {
+            self.copy_members(&request.keys[0], kind, names, values.next(), end);
+            return self.flush_to_follower();
+        }
+        for key in request.keys {
             let value = values.next().filter(|value| self.can_copy(&key, value));
             if self.unsettled.stage(&key) != Some(CopyStage::Requested(number)) {
                 continue;
             }
             match value.as_ref().and_then(|value| WriteCommand::of(value.command(&key)?)) {
                 Some(copy) => {
-                    self.to_follower.push_write(&copy);
+                    self.to_follower.push_write(&copy, None);
                     self.applied.add(&copy, end);
-                    in_flight.extend(self.flights.has(&key, self.echoed).then(|| key.clone()));
+                    let expiry = match value {
+                        Some(KeyDump::Dump { expires_ms, .. }) => KeyExpiry(expires_ms),
+                        _ => KeyExpiry::NEVER,
+                    };
+                    in_flight.extend(self.flights.has(&key, self.echoed).then(|| (key.clone(), expiry)));
                     self.unsettled.set_copied(key, end);
                     self.counts.copied += 1;
                 }
                 None => match value {
-                    Some(KeyDump::Big { elements, bytes }) => self.unsettled.set_big(key, elements, bytes),
+                    Some(KeyDump::Big { elements, bytes, kind }) => self.unsettled.set_big(key, elements, bytes, kind),
                     _ => self.unsettled.requeue(&key),
                 },
             }
         }
         if !in_flight.is_empty() && !defects::is_on(Mutation::CopyHidesWrites) {
             let writes = self.flights.after(self.echoed).flat_map(|flight| flight.writes());
-            let writes = writes.filter(|write| write.keys().any(|key| in_flight.contains(key)));
-            for write in writes.filter_map(|write| write.filter(|touch| in_flight.contains(&touch.key))) {
-                self.to_follower.push_write(&write);
+            let writes = writes.filter(|write| write.keys().any(|key| in_flight.contains_key(key)));
+            for write in writes.filter_map(|write| write.filter(|touch| in_flight.contains_key(&touch.key))) {
+                self.to_follower
+                    .push_write(&write, in_flight.get(&write.touches[0].key).copied());
             }
         }
         self.flush_to_follower();
     }
 
     /// Whether all of the follower's writes to `key` since the fence are known and can be replayed.
-    fn can_copy(&self, key: &[u8], value: &KeyDump) -> bool {
+    pub(super) fn can_copy(&self, key: &[u8], value: &KeyDump) -> bool {
         let (flying, applied) = (
             self.flights.touched.get(key, self.echoed),
             self.applied.get(key, self.judged),
         );
         let is_unclear = flying.is_some_and(|writes| writes.linked.max(writes.doubtful) > self.echoed);
-        let may_return = applied.is_some_and(|writes| writes.expired > self.judged);
-        // The decider may make the key before it gets the time.
-        let lacks_key = *value == KeyDump::Absent && flying.is_some_and(|writes| writes.time > self.echoed);
+        let may_return = applied.is_some_and(|writes| writes.may_return > self.judged);
+        // The decider may make the key before it gets the time, or give it the time that it has here.
+        let is_built_on =
+            |writes: &KeyWrites| writes.time > self.echoed || writes.value > writes.replaced.max(self.echoed);
+        let lacks_key = *value == KeyDump::Absent && flying.is_some_and(is_built_on);
         !is_unclear && !lacks_key && !may_return && !self.flights.is_spilled()
     }
 
@@ -283,6 +321,7 @@ impl Relay {
         self.last_echo.is_some()
     }
 
+    /// Returns the number of big keys that only an operator's request copies.
     pub fn big_count(&self) -> usize {
         self.unsettled.big_count()
     }

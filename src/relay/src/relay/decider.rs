@@ -3,25 +3,17 @@
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
+use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
 
+use super::expiries::{ExpiryPosition, Removal};
 use super::sender::DELAYED_AFTER_MS;
 use super::{Relay, RelayExit, RelayOrder, RelaySide};
 use crate::batch::BatchStep;
 use crate::mark::{BatchStamp, FillMode, RelayMark};
-use crate::signal::RelaySignal;
+use crate::signal::{KeyExpiry, RelaySignal};
 use crate::start::shared_until;
 use crate::touched::{InlineName, WriteIndex, WriteOverlap};
 use crate::units::{StreamItem, StreamUnit};
-
-/// Position of an expiry in the decider's stream, relative to the follower's in-flight writes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ExpiryPosition {
-    /// Before the in-flight writes.
-    Before,
-    /// Inside a batch of in-flight writes.
-    Among,
-}
 
 impl Relay {
     pub(super) fn handle_waiting(&mut self) {
@@ -85,12 +77,21 @@ impl Relay {
                 | StreamItem::AmbiguousDeletion(key, _)
                 | StreamItem::Signal(RelaySignal::Gone(key)) => {
                     if is_new {
-                        self.take_expiry(&key, end, ExpiryPosition::Among);
+                        self.take_expiry(&key, end, ExpiryPosition::Among, Removal::Expiry);
                     }
                     if !is_own {
                         self.unsettle(&key);
                     }
                 }
+                StreamItem::FieldExpiry(key, fields) | StreamItem::Signal(RelaySignal::FieldsGone(key, fields)) => {
+                    if is_new {
+                        self.take_field_expiry(&key, fields, end, ExpiryPosition::Among);
+                    }
+                    if !is_own {
+                        self.unsettle(&key);
+                    }
+                }
+                StreamItem::Signal(RelaySignal::InUse) => self.count_returned_key(),
                 StreamItem::Signal(RelaySignal::Differs(key) | RelaySignal::Deleted(key)) => self.unsettle(&key),
                 StreamItem::Signal(RelaySignal::Failed(words)) => {
                     self.orders.push(RelayOrder::Save(RelaySide::Follower, words))
@@ -116,14 +117,28 @@ impl Relay {
     fn take_item(&mut self, item: StreamItem, end: u64) {
         let is_new = end > self.first[1].applied;
         match item {
-            StreamItem::Write(write) => self.take_write(&write, end),
+            StreamItem::Write(write) => self.take_write(&write, None, end),
+            // A key that is not created would never arrive.
+            StreamItem::PartialWrite(write, _, None) if !self.may_copy => {
+                self.take_write(&write, Some(KeyExpiry::NEVER), end)
+            }
+            StreamItem::PartialWrite(write, _, expiry) => self.take_write(&write, expiry, end),
             StreamItem::AmbiguousDeletion(key, _) if !self.flights.has(&key, self.echoed) => {
-                self.take_write(&WriteCommand::deletion(key), end)
+                self.take_write(&WriteCommand::deletion(key), None, end)
             }
             StreamItem::Expiry(key) | StreamItem::AmbiguousDeletion(key, _) if is_new => {
-                self.take_expiry(&key, end, ExpiryPosition::Before)
+                self.take_expiry(&key, end, ExpiryPosition::Before, Removal::Expiry)
             }
-            StreamItem::Expiry(key) | StreamItem::AmbiguousDeletion(key, _)
+            StreamItem::Eviction(key) if is_new => {
+                self.take_expiry(&key, end, ExpiryPosition::Before, Removal::Eviction)
+            }
+            StreamItem::FieldExpiry(key, fields) if is_new => {
+                self.take_field_expiry(&key, fields, end, ExpiryPosition::Before)
+            }
+            StreamItem::Expiry(key)
+            | StreamItem::AmbiguousDeletion(key, _)
+            | StreamItem::Eviction(key)
+            | StreamItem::FieldExpiry(key, _)
                 if end > self.first[1].conflicts_checked =>
             {
                 self.unsettle(&key)
@@ -136,14 +151,15 @@ impl Relay {
         }
     }
 
-    fn take_write(&mut self, write: &WriteCommand, end: u64) {
+    /// `expiry` is the expiry time of the key of a partial write, if it is known.
+    fn take_write(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>, end: u64) {
         self.count_if_straddled(write, end);
         for touch in &write.touches {
             self.unwatch(&touch.key);
             let may_return = self
                 .applied
                 .get(&touch.key, self.judged)
-                .is_some_and(|writes| writes.expired > self.judged);
+                .is_some_and(|writes| writes.may_return > self.judged);
             if may_return || self.flights.has(&touch.key, self.echoed) {
                 self.rivals.add_touch(touch, end);
             }
@@ -153,39 +169,36 @@ impl Relay {
             let is_judged = end <= self.first[1].conflicts_checked || defects::is_on(Mutation::RestartTrustsLastRelay);
             return write.keys().filter(|_| !is_judged).for_each(|key| self.unsettle(key));
         }
+        if self.withholds_expired_count(write, expiry) {
+            return;
+        }
         let meeting = |touch: &KeyTouch| self.flights.overlap(touch, self.echoed);
         if write
             .touches
             .iter()
             .all(|touch| meeting(touch) == WriteOverlap::Independent && !self.overwritten.contains(&touch.key))
         {
-            self.pass_to_follower(write, end);
+            self.pass_to_follower(write, expiry, end);
         } else if write.reach != WriteDependency::Own {
-            self.conflict(&write.touches[0].key, write, RelaySide::Decider);
+            self.conflict(&write.touches[0], true, write, RelaySide::Decider);
             write.keys().for_each(|key| self.unsettle(key));
         } else {
-            self.take_met_write(write, end);
+            self.take_met_write(write, expiry, end);
         }
         self.follow_links(write);
     }
 
     /// Handles a decider write that overlaps in-flight writes of the follower, which the decider
     /// will apply after it.
-    fn take_met_write(&mut self, write: &WriteCommand, end: u64) {
+    fn take_met_write(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>, end: u64) {
         let meeting = |touch: &KeyTouch| self.flights.overlap(touch, self.echoed);
-        let conflicts = write
-            .touches
-            .iter()
-            .filter(|touch| meeting(touch) == WriteOverlap::Conflict);
-        let conflicts = Vec::from_iter(conflicts.map(|touch| touch.key.clone()));
+        let overlaps = write.touches.iter().map(|touch| (touch, meeting(touch)));
+        let conflicts = Vec::from_iter(overlaps.filter(|(_, overlap)| overlap.is_conflict()));
         // Clients of the follower keep seeing their own writes, and an expired key is not made anew. Other writes are applied: a big
         // key waits long for its copy.
-        let harms = |touch: &KeyTouch| {
-            matches!(touch.way, AccessKind::Replaces | AccessKind::Edits)
-                || self.flights.has_expiry(&touch.key, self.echoed)
-        };
+        let harms = |touch: &KeyTouch| touch.overwrites() || self.flights.has_expiry(&touch.key, self.echoed);
         let is_applied = |touch: &KeyTouch| {
-            meeting(touch) == WriteOverlap::Independent || meeting(touch) == WriteOverlap::Conflict && !harms(touch)
+            meeting(touch) == WriteOverlap::Independent || meeting(touch).is_conflict() && !harms(touch)
         };
         let is_overwritten = |touch: &KeyTouch| {
             let old = self.sent_old.get(&touch.key, self.echoed);
@@ -197,17 +210,16 @@ impl Relay {
             write.filter(|touch| is_applied(touch) && !is_overwritten(touch)),
             write.filter(is_overwritten),
         );
-        conflicts
-            .iter()
-            .for_each(|key| self.conflict(key, write, RelaySide::Decider));
+        for (touch, overlap) in conflicts {
+            self.conflict(touch, overlap == WriteOverlap::Conflict, write, RelaySide::Decider);
+        }
         if let Some(applied) = applied {
-            self.pass_to_follower(&applied, end);
+            self.pass_to_follower(&applied, expiry, end);
         }
         if let Some(overwritten) = overwritten {
-            let is_replaced = |touch: &&KeyTouch| touch.part == KeyPart::Whole && touch.way == AccessKind::Replaces;
-            let replaced = overwritten.touches.iter().filter(is_replaced);
+            let replaced = overwritten.touches.iter().filter(|touch| touch.replaces_key());
             self.overwritten.extend(replaced.map(|touch| touch.key.clone()));
-            self.write_again(&overwritten, end);
+            self.write_again(&overwritten, expiry, end);
         }
     }
 
@@ -218,13 +230,13 @@ impl Relay {
         let sent = sent.filter(|writes| writes.overwrites(touch, self.echoed));
         let sent_ms = sent.and_then(|writes| self.follower_times.latest_ms(writes.last_to(touch)));
         let is_younger = sent_ms.is_some_and(|sent_ms| sent_ms + DELAYED_AFTER_MS < self.decider_wrote_ms(end));
-        is_younger && matches!(touch.way, AccessKind::Replaces | AccessKind::Edits)
+        is_younger && touch.overwrites()
     }
 
     /// Restores a decider write that an older, already sent follower write has overwritten. The
     /// follower applies it as its own write, which sends it to the decider again. If the follower
     /// may have a still newer write, it is saved instead.
-    fn write_again(&mut self, write: &WriteCommand, end: u64) {
+    fn write_again(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>, end: u64) {
         let at_ms = self.decider_wrote_ms(end);
         let has_later = |key: &Bytes| {
             let last = |table: &WriteIndex| table.get(key, self.echoed).map_or(0, |writes| writes.written);
@@ -241,7 +253,7 @@ impl Relay {
                 }
                 .command(),
             ));
-            self.to_follower.push_write(write);
+            self.to_follower.push_write(write, expiry);
             self.to_follower.push(BatchStep::Run(RelaySignal::End.command()));
             write.keys().for_each(|key| self.expect_return(key, end));
         } else {
@@ -251,8 +263,8 @@ impl Relay {
         write.keys().for_each(|key| self.unsettle(key));
     }
 
-    fn pass_to_follower(&mut self, write: &WriteCommand, end: u64) {
-        if !self.to_follower.push_write(write) {
+    fn pass_to_follower(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>, end: u64) {
+        if !self.to_follower.push_write(write, expiry) {
             return write.keys().for_each(|key| self.unsettle(key));
         }
         self.counts.forwarded[1] += 1;
@@ -270,6 +282,9 @@ impl Relay {
         let Some(commands) = straddled.and_then(|batch| batch.commands.as_mut()) else {
             return;
         };
+        if write.touches[0].part == KeyPart::Time {
+            return;
+        }
         // A part of it may have been applied, with another key first.
         let mut keys = Vec::from_iter(write.keys());
         keys.dedup();
@@ -277,83 +292,5 @@ impl Relay {
         for key in keys {
             *commands.entry(InlineName::from_slice(key)).or_default() += pieces;
         }
-    }
-
-    /// Handles an expiry on the decider. A key that is still live on the follower is not removed
-    /// but sent back.
-    fn take_expiry(&mut self, key: &Bytes, end: u64, place: ExpiryPosition) {
-        self.unwatch(key);
-        let since = self.echoed;
-        let writes = self.flights.touched.get(key, since);
-        let is_spilled = self.flights.may_have_written(key);
-        let last = writes.map_or(0, |writes| writes.written).max(since);
-        let whole = KeyTouch {
-            key: key.clone(),
-            part: KeyPart::Whole,
-            way: AccessKind::Changes,
-        };
-        let (is_linked, is_deleted) = writes.map_or((false, false), |writes| {
-            (writes.linked > since, writes.deleted == last && last > since)
-        });
-        let is_replaced =
-            place == ExpiryPosition::Before && self.flights.overlap(&whole, since) == WriteOverlap::Covered;
-        // The decider's clock is ahead: a key that is given back again would expire again.
-        let was_returned =
-            place == ExpiryPosition::Among && writes.is_some_and(|writes| writes.returned == last && last > since);
-        let step = match (last > since || is_spilled, self.filling()) {
-            _ if defects::is_on(Mutation::ExpiryPassedOn) => {
-                Some(BatchStep::Run(WriteCommand::deletion(key.clone()).args))
-            }
-            (_, FillMode::Yes | FillMode::Saving) => return self.unsettle(key),
-            (true, _) if is_replaced || is_deleted && !is_spilled => None,
-            (true, _) if was_returned => return self.unsettle(key),
-            (true, _) => Some(BatchStep::SendBack(key.clone(), end)),
-            (false, _) if self.unsettled.is_big(key) => Some(BatchStep::Run(WriteCommand::deletion(key.clone()).args)),
-            // It may have a time that the decider has replaced.
-            (false, _) if self.unsettled.awaits_copy(key) => {
-                self.expect_return(key, end);
-                self.applied.entry(key, end).held_expiry = end;
-                self.stale_since_ms.get_or_insert(self.now_ms);
-                None
-            }
-            (false, _) => Some(BatchStep::Expire(key.clone(), end)),
-        };
-        if let Some(step) = step {
-            self.to_follower.push(step);
-            self.expect_return(key, end);
-        }
-        if is_linked || self.unsettled.is_big(key) {
-            self.unsettle(key);
-            self.unsettled.requeue(key);
-        }
-    }
-
-    /// Forwards an expiry that was left to a pending copy, because a client of the follower has
-    /// since set an expiry time on the key.
-    pub(super) fn expire_if_held(&mut self, key: &Bytes) {
-        let held = self
-            .applied
-            .get(key, self.judged)
-            .map_or(0, |writes| writes.held_expiry);
-        if held > self.judged {
-            self.applied.entry(key, held).held_expiry = 0;
-            self.to_follower.push(BatchStep::Expire(key.clone(), held));
-            // An earlier batch may name the byte that was handled last.
-            self.expect_return(key, self.handled + 1);
-        }
-    }
-
-    /// Records that the follower may write `key` as its own write, in the batch that covers offset
-    /// `end`.
-    fn expect_return(&mut self, key: &Bytes, end: u64) {
-        self.applied.add_touch(
-            &KeyTouch {
-                key: key.clone(),
-                part: KeyPart::Whole,
-                way: AccessKind::Changes,
-            },
-            end,
-        );
-        self.applied.entry(key, end).expired = end;
     }
 }

@@ -1,16 +1,19 @@
 //! In-flight writes: writes of the follower that have not yet reappeared in the decider's stream.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
+use cfgserver_model::writes::{KeyTouch, WriteCommand, WriteDependency};
 
 use crate::filter::KeyFilter;
-use crate::touched::{WriteIndex, WriteOverlap};
+use crate::touched::{InlineName, Removals, WriteIndex, WriteOverlap};
 
 /// Estimated memory overhead of a write, in addition to its args.
-const ENTRY_BYTES: usize = 600;
+const ENTRY_BYTES: usize = 700;
+/// Maximum number of keys whose last removal is remembered exactly after their units have left
+/// memory. For further keys, counts of an expired window can enter the other region's current one.
+const REMOVALS_MAX: usize = 100_000;
 
 /// The origin of a write in the follower's stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,11 +28,24 @@ pub(super) enum WriteOrigin {
     FormerDecider,
 }
 
+/// Why a key counts as expired on the follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ExpiryEvidence {
+    /// A keeper has noted that its own time has passed.
+    Noted,
+    /// The relay has given it a time that had passed.
+    PastTime,
+    /// It was deleted during a batch that has no note, perhaps by the relay.
+    Unnoted,
+}
+
 /// A write or expiry on the follower that is to be forwarded to the decider.
 #[derive(Debug)]
 pub(super) enum OutgoingItem {
     Write(WriteCommand, WriteOrigin),
-    Expiry(Bytes),
+    Expiry(Bytes, ExpiryEvidence),
+    Eviction(Bytes),
+    FieldExpiry(Bytes, Vec<Bytes>),
     /// A deletion that may be an expiry.
     Unnoted(Bytes),
 }
@@ -55,21 +71,45 @@ pub(super) struct InFlightQueue {
     spilled_to: u64,
     written: KeyFilter,
     expired: KeyFilter,
+    linked: KeyFilter,
+    removals: BTreeMap<InlineName, Removals>,
 }
 
 impl OutgoingItem {
+    /// Returns the keys that the item removes, each with whether its own time has passed.
+    fn removed_keys(&self) -> impl Iterator<Item = (&Bytes, bool)> {
+        let (keys, has_timed_out) = match self {
+            Self::Write(write, WriteOrigin::Client) if write.is_deletion() => (&write.args[1..], false),
+            Self::Expiry(key, ExpiryEvidence::Noted) => (std::slice::from_ref(key), true),
+            Self::Expiry(key, ExpiryEvidence::PastTime) | Self::Eviction(key) | Self::Unnoted(key) => {
+                (std::slice::from_ref(key), false)
+            }
+            _ => (&[][..], false),
+        };
+        keys.iter().map(move |key| (key, has_timed_out))
+    }
+
     fn bytes(&self) -> usize {
         ENTRY_BYTES
             + match self {
                 Self::Write(write, _) => write.bytes(),
-                Self::Expiry(key) | Self::Unnoted(key) => key.len(),
+                Self::Expiry(key, _) | Self::Eviction(key) | Self::Unnoted(key) => key.len(),
+                Self::FieldExpiry(key, fields) => key.len() + fields.iter().map(Bytes::len).sum::<usize>(),
             }
     }
 }
 
 impl InFlightUnit {
-    fn bytes(&self) -> usize {
-        self.items.iter().map(OutgoingItem::bytes).sum()
+    /// Returns the offset up to which the follower had the decider's stream when `origin` wrote.
+    pub(super) fn seen_by(&self, origin: WriteOrigin) -> u64 {
+        match origin {
+            WriteOrigin::Relay { basis, .. } => basis,
+            _ => self.seen,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.items.iter().map(OutgoingItem::bytes).sum::<usize>()
     }
 
     pub(super) fn writes(&self) -> impl Iterator<Item = &WriteCommand> {
@@ -99,11 +139,19 @@ impl InFlightQueue {
                         } = end;
                     }
                 }
-                OutgoingItem::Expiry(key) => self.touched.entry(key, end).expired = end,
+                OutgoingItem::Expiry(key, _) => self.touched.entry(key, end).expired = end,
+                OutgoingItem::Eviction(key) => {
+                    let writes = self.touched.entry(key, end);
+                    (writes.expired, writes.ordered, writes.doubtful) = (end, end, end);
+                }
+                OutgoingItem::FieldExpiry(..) => {}
                 OutgoingItem::Unnoted(key) => {
                     self.touched.add(&WriteCommand::deletion(key.clone()), end);
                     self.touched.entry(key, end).doubtful = end;
                 }
+            }
+            for (key, has_timed_out) in item.removed_keys() {
+                self.touched.entry(key, end).removals.record(end, has_timed_out);
             }
         }
         self.bytes += flight.bytes();
@@ -121,16 +169,24 @@ impl InFlightQueue {
         for flight in self.queue.drain(..) {
             self.spilled_to = flight.end;
             for item in &flight.items {
+                for (key, has_timed_out) in item.removed_keys().filter(|(key, _)| self.written.has(key)) {
+                    if self.removals.len() < REMOVALS_MAX || self.removals.contains_key(&key[..]) {
+                        let removals = self.removals.entry(InlineName::from_slice(key)).or_default();
+                        removals.record(flight.end, has_timed_out);
+                    }
+                }
                 match item {
                     OutgoingItem::Write(write, _) => {
                         write.keys().for_each(|key| self.written.add(key));
                         linked.extend(write.keys().filter(|_| write.reach != WriteDependency::Own).cloned());
                     }
-                    OutgoingItem::Expiry(key) => self.expired.add(key),
-                    OutgoingItem::Unnoted(key) => self.written.add(key),
+                    OutgoingItem::Expiry(key, _) => self.expired.add(key),
+                    OutgoingItem::Unnoted(key) | OutgoingItem::Eviction(key) => self.written.add(key),
+                    OutgoingItem::FieldExpiry(..) => {}
                 }
             }
         }
+        linked.iter().for_each(|key| self.linked.add(key));
         (self.bytes, self.touched) = (0, WriteIndex::default());
         linked
     }
@@ -159,6 +215,24 @@ impl InFlightQueue {
             || self.expired.has(key)
     }
 
+    /// Returns the last removals of `key`, as far as they are after offset `since`.
+    pub(super) fn removals(&self, key: &[u8], since: u64) -> Removals {
+        let recent = self.touched.get(key, since).map(|writes| writes.removals);
+        let [recent, spilled] = [recent, self.removals.get(key).copied()].map(Option::unwrap_or_default);
+        Removals {
+            any: recent.any.max(spilled.any),
+            timed_out: recent.timed_out.max(spilled.timed_out),
+        }
+    }
+
+    /// Whether another key may be derived from `key` in or after the unit that ends at offset `end`.
+    pub(super) fn is_linked_from(&self, key: &[u8], end: u64) -> bool {
+        self.touched
+            .get(key, end - 1)
+            .is_some_and(|writes| writes.linked >= end)
+            || self.linked.has(key)
+    }
+
     pub(super) fn has_any(&self, echoed: u64) -> bool {
         self.spilled_to > echoed || self.queue.back().is_some_and(|last| last.end > echoed)
     }
@@ -170,8 +244,7 @@ impl InFlightQueue {
 
     /// Classifies how a decider write overlaps the in-flight writes.
     pub(super) fn overlap(&self, touch: &KeyTouch, echoed: u64) -> WriteOverlap {
-        let replaces_all = touch.part == KeyPart::Whole && touch.way == AccessKind::Replaces;
-        match self.written.has(&touch.key) || !replaces_all && self.expired.has(&touch.key) {
+        match self.written.has(&touch.key) || !touch.replaces_key() && self.expired.has(&touch.key) {
             true => WriteOverlap::Conflict,
             false => self.touched.overlap(touch, echoed),
         }
@@ -190,7 +263,7 @@ impl InFlightQueue {
         }
         self.touched.sweep(echoed);
         if self.is_spilled() && self.spilled_to <= echoed {
-            (self.spilled_to, self.written, self.expired) = Default::default();
+            (self.spilled_to, self.written, self.expired, self.linked, self.removals) = Default::default();
         }
     }
 }

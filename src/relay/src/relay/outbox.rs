@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 
 use cfgserver_model::writes::WriteCommand;
 
-use crate::batch::{Batch, BatchStep};
+use crate::batch::{Batch, BatchStep, FieldStep};
 use crate::mark::RelayMark;
+use crate::signal::KeyExpiry;
 
 /// Size accounted for a batch without steps.
 const MARK_BYTES: usize = 128;
@@ -52,17 +53,25 @@ impl Outbox {
         self.steps.push(step);
     }
 
-    /// Appends a write to the open batch. Returns `false` if a script cannot run it.
-    pub(super) fn push_write(&mut self, write: &WriteCommand) -> bool {
+    /// Appends a write to the open batch. Returns `false` if a script cannot run it. `expiry` is the
+    /// expiry time of its key where it was made, if known; only a partial write needs it.
+    pub(super) fn push_write(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>) -> bool {
         let Some(pieces) = write.split_by_arg_limit() else {
             return false;
         };
-        let step = if write.sets_expiry {
-            BatchStep::RunWithExpiry
-        } else {
-            BatchStep::Run
-        };
-        pieces.into_iter().for_each(|words| self.push(step(words)));
+        let sets_field_expiry = write.sets_expiry && write.fields().next().is_some();
+        for words in pieces {
+            self.push(match words {
+                _ if expiry != Some(KeyExpiry::NEVER) && write.is_partial() => BatchStep::RunPartial(words, expiry),
+                _ if write.is_deletion() || write.removes_members() => BatchStep::RunRemoval(words),
+                _ if write.sets_expiry && !sets_field_expiry => BatchStep::RunWithExpiry(words),
+                _ => BatchStep::Run(words),
+            });
+        }
+        if sets_field_expiry {
+            let fields = write.fields().cloned().collect();
+            self.push(BatchStep::Fields(FieldStep::Check, write.args[1].clone(), fields));
+        }
         true
     }
 

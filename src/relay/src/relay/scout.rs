@@ -8,13 +8,13 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
 use cfgserver_state::keepers::ReplicationIds;
 
-use super::flights::{InFlightUnit, OutgoingItem, WriteOrigin};
+use super::flights::{ExpiryEvidence, InFlightUnit, OutgoingItem, WriteOrigin};
 use super::sender::DELAYED_AFTER_MS;
 use super::{Relay, RelayExit, RelayOrder, RelaySide};
 use crate::mark::FillMode;
 use crate::signal::RelaySignal;
 use crate::start::shared_until;
-use crate::touched::{InlineName, WriteOverlap};
+use crate::touched::{InlineName, KeyWrites, WriteOverlap};
 use crate::units::{StreamItem, StreamUnit};
 
 /// Classifies the items of the follower's units by origin.
@@ -72,11 +72,17 @@ impl UnitClassifier {
                 other => {
                     match other {
                         StreamItem::AmbiguousDeletion(key, _) if !is_batch => items.push(OutgoingItem::Unnoted(key)),
-                        StreamItem::Expiry(key)
-                        | StreamItem::AmbiguousDeletion(key, _)
-                        | StreamItem::Signal(RelaySignal::Gone(key)) => {
-                            doubted.extend((!is_kept).then(|| key.clone()));
-                            items.push(OutgoingItem::Expiry(key));
+                        StreamItem::Expiry(key) => items.push(OutgoingItem::Expiry(key, ExpiryEvidence::Noted)),
+                        StreamItem::AmbiguousDeletion(key, _) => {
+                            items.push(OutgoingItem::Expiry(key, ExpiryEvidence::Unnoted))
+                        }
+                        StreamItem::Signal(RelaySignal::Gone(key)) => {
+                            items.push(OutgoingItem::Expiry(key, ExpiryEvidence::PastTime))
+                        }
+                        StreamItem::Eviction(key) => items.push(OutgoingItem::Eviction(key)),
+                        StreamItem::FieldExpiry(key, fields)
+                        | StreamItem::Signal(RelaySignal::FieldsGone(key, fields)) => {
+                            items.push(OutgoingItem::FieldExpiry(key, fields));
                         }
                         StreamItem::Signal(RelaySignal::Differs(key)) => doubted.push(key),
                         StreamItem::Signal(RelaySignal::Own { basis, at_ms }) => {
@@ -100,6 +106,11 @@ impl UnitClassifier {
                 own => own,
             };
             items.extend(author.map(|author| OutgoingItem::Write(write, author)));
+        }
+        for item in items.iter().filter(|_| !is_kept) {
+            if let OutgoingItem::Expiry(key, _) | OutgoingItem::FieldExpiry(key, _) = item {
+                doubted.push(key.clone());
+            }
         }
         let flight = InFlightUnit {
             end: unit.end,
@@ -183,9 +194,19 @@ impl Relay {
                     self.follower_times.take(note);
                     self.scout_lag = (self.now_ms.saturating_sub(note.last_ms), self.now_ms);
                 }
+                StreamItem::Signal(RelaySignal::KeyTimes { relay, number, times })
+                    if *relay == self.first[1].stamp.relay =>
+                {
+                    self.times.on_answer(*number, times);
+                }
+                StreamItem::Signal(RelaySignal::Removed(key, time)) if self.flights.has(key, self.sent) => {
+                    self.times.on_removed(key.clone(), *time, unit.end);
+                }
+                StreamItem::Signal(RelaySignal::InUse) => self.count_returned_key(),
                 StreamItem::Emptied if self.began_at.is_some() => {
                     self.end = Some(RelayExit::Emptied(RelaySide::Follower))
                 }
+                StreamItem::Emptied => self.emptied_at = unit.end,
                 StreamItem::Unsupported(name) if self.began_at.is_some() => self.count_unfit(name),
                 _ => {}
             }
@@ -247,7 +268,7 @@ impl Relay {
                 deletion = WriteCommand::deletion(key.clone());
                 &deletion
             }
-            OutgoingItem::Expiry(key) => {
+            OutgoingItem::Expiry(key, _) => {
                 self.unwatch(key);
                 // With a new time it lives on the decider. The probe would tell too late to hold a hand-over back.
                 let may_differ = self
@@ -259,17 +280,32 @@ impl Relay {
                 }
                 return;
             }
+            OutgoingItem::Eviction(key) | OutgoingItem::FieldExpiry(key, _) => {
+                self.unwatch(key);
+                let is_eviction = matches!(item, OutgoingItem::Eviction(_));
+                let may_differ = |writes: &KeyWrites| is_eviction || writes.linked > self.judged;
+                if was_sent || self.applied.get(key, self.judged).is_some_and(may_differ) {
+                    self.unsettle(key);
+                }
+                return;
+            }
         };
         write.keys().for_each(|key| self.unwatch(key));
         let timed = write.touches.iter().filter(|touch| touch.part == KeyPart::Time);
         timed.for_each(|touch| self.expire_if_held(&touch.key));
-        let meets = |touch: &&_| self.applied.overlap(touch, self.judged) != WriteOverlap::Independent;
-        let met = Vec::from_iter(write.touches.iter().filter(meets).map(|touch| touch.key.clone()));
-        for key in met
+        let overlaps = write
+            .touches
+            .iter()
+            .map(|touch| (touch, self.applied.overlap(touch, self.judged)));
+        let met = Vec::from_iter(overlaps.filter(|(_, overlap)| *overlap != WriteOverlap::Independent));
+        for (touch, overlap) in met
             .iter()
             .filter(|_| !defects::is_on(Mutation::CrossingWritesUnnoticed))
         {
-            self.conflict(key, write, RelaySide::Follower);
+            let replaces_key = |writes: &KeyWrites| writes.replaced > self.judged;
+            let is_whole = *overlap == WriteOverlap::Conflict
+                || self.applied.get(&touch.key, self.judged).is_some_and(replaces_key);
+            self.conflict(touch, is_whole, write, RelaySide::Follower);
         }
         if was_sent || !met.is_empty() && write.reach != WriteDependency::Own {
             write.keys().for_each(|key| self.unsettle(key));

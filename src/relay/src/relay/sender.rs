@@ -7,12 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
+use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
 
 use super::flights::{InFlightUnit, OutgoingItem, WriteOrigin};
+use super::scout::UnitClassifier;
 use super::{HEARTBEAT_MS, Relay, RelayOrder, RelaySide};
-use crate::batch::BatchStep;
+use crate::batch::{BatchStep, FieldStep};
 use crate::noter::NOTE_INTERVAL_MS;
+use crate::signal::KeyExpiry;
+use crate::touched::KeyWrites;
 use crate::units::StreamUnit;
 
 /// A write older than this counts as delayed.
@@ -28,8 +31,15 @@ fn can_lose(write: &WriteCommand) -> bool {
     write.reach == WriteDependency::Own && !defects::is_on(Mutation::OlderWriteWins)
 }
 
-fn replaces(touch: &KeyTouch) -> bool {
-    matches!(touch.way, AccessKind::Replaces | AccessKind::Edits)
+/// The circumstances of a write on the follower.
+#[derive(Clone, Copy)]
+struct WriteContext {
+    /// End offset of its unit.
+    end: u64,
+    /// Offset up to which the follower had the decider's stream.
+    seen: u64,
+    /// Its latest possible time, if it is delayed.
+    held_ms: Option<u64>,
 }
 
 impl Relay {
@@ -42,9 +52,21 @@ impl Relay {
         self.sent < self.flights.spilled_to() || self.flights.after(self.sent).next().is_some()
     }
 
+    /// Whether writes wait for more than the lookup of their expiry times.
+    pub(super) fn has_backlog(&self) -> bool {
+        let is_held = |flight: &InFlightUnit| {
+            flight
+                .items
+                .iter()
+                .any(|item| self.held_since_ms(flight, item).is_some())
+        };
+        let first = self.flights.after(self.sent).next();
+        self.backlog_start().is_some() || first.is_some_and(|flight| self.times.covers(flight) || is_held(flight))
+    }
+
     /// Whether any work is waiting for the decider's stream to be caught up.
     pub(super) fn needs_echoes(&self) -> bool {
-        self.has_unsent() || self.hands_over || !self.watched.is_empty()
+        self.has_backlog() || self.hands_over || !self.watched.is_empty()
     }
 
     /// Returns the offset after which the follower's stream must be read again, while evicted
@@ -55,29 +77,52 @@ impl Relay {
 
     /// Whether [`Relay::on_backlog_unit`] can accept a unit now.
     pub fn wants_backlog(&self) -> bool {
-        let may_send = self.end.is_none() && self.is_current() && self.to_decider.has_room(self.limits.window_bytes);
-        may_send && self.backlog_start().is_some()
+        let read_to = self.reread.back().map_or(self.sent, |last| last.end);
+        let has_room = self.reread_bytes < self.limits.window_bytes;
+        self.end.is_none() && self.is_current() && has_room && read_to < self.flights.spilled_to()
     }
 
     /// Processes the next unit from the second read of the follower's stream.
     pub fn on_backlog_unit(&mut self, unit: StreamUnit) {
         if unit.end > self.sent {
-            let flight = self.backlog.classify(unit, &self.ids[0], self.now_ms).flight;
-            self.send_flight(&flight);
+            let mut classifier = UnitClassifier::new(self.reread.back().map_or(self.sent_seen, |last| last.seen));
+            let flight = classifier.classify(unit, &self.ids[0], self.now_ms).flight;
+            self.reread_bytes += flight.bytes();
+            self.reread.push_back(Arc::new(flight));
         }
     }
 
+    /// Requests the expiry times for the next unsent writes.
+    fn look_up_times(&mut self) {
+        let relay = self.first[1].stamp.relay;
+        let in_memory = self.flights.after(self.sent).filter(|_| self.reread.is_empty());
+        let unsent = self.reread.iter().chain(in_memory).map(|flight| &**flight);
+        let lookup = self.times.request(relay, unsent, self.sent);
+        self.orders.extend(lookup.map(RelayOrder::LookUp));
+    }
+
     pub(super) fn send(&mut self) {
-        while self.backlog_start().is_none() && self.to_decider.has_room(self.limits.window_bytes) {
-            let Some(flight) = self.flights.after(self.sent).next() else {
-                (self.sent, self.backlog.seen) = (self.sent.max(self.scouted), self.scout.seen);
+        while self.to_decider.has_room(self.limits.window_bytes) {
+            let next = match self.backlog_start() {
+                Some(_) if self.reread.is_empty() => break,
+                Some(_) => self.reread.front(),
+                None => self.flights.after(self.sent).next(),
+            };
+            let Some(flight) = next.cloned() else {
+                (self.sent, self.sent_seen) = (self.sent.max(self.scouted), self.scout.seen);
+                self.times.clear();
                 break;
             };
-            let is_old = |item: &OutgoingItem| self.held_since_ms(flight, item).is_some();
+            let is_old = |item: &OutgoingItem| self.held_since_ms(&flight, item).is_some();
             if !self.is_current() && flight.items.iter().any(is_old) {
                 break;
             }
-            self.send_flight(&Arc::clone(flight));
+            if !self.times.covers(&flight) {
+                self.look_up_times();
+                break;
+            }
+            self.reread_bytes -= self.reread.pop_front().map_or(0, |flight| flight.bytes());
+            self.send_flight(&flight);
         }
         let pause_ms = if self.needs_echoes() { PROBE_MS } else { HEARTBEAT_MS };
         let is_due = self.now_ms.abs_diff(self.to_decider.sent_ms) >= pause_ms;
@@ -97,7 +142,7 @@ impl Relay {
 
     fn flush_to_decider(&mut self) {
         let mark = &mut self.to_decider.mark;
-        (mark.applied, mark.conflicts_checked, mark.confirmed) = (self.sent, self.echoed, self.backlog.seen);
+        (mark.applied, mark.conflicts_checked, mark.confirmed) = (self.sent, self.echoed, self.sent_seen);
         let batch = self.to_decider.close(Vec::new(), self.now_ms);
         self.orders.push(RelayOrder::Apply(RelaySide::Decider, batch));
     }
@@ -121,12 +166,12 @@ impl Relay {
     fn lost_keys<'a>(&self, flight: &'a InFlightUnit) -> BTreeSet<(WriteOrigin, &'a Bytes)> {
         let mut keys = BTreeSet::new();
         for item in flight.items.iter().filter(|_| flight.items.len() > 1) {
-            let (write, origin, seen) = match item {
-                OutgoingItem::Write(write, origin @ WriteOrigin::Client) => (write, origin, flight.seen),
-                OutgoingItem::Write(write, origin @ WriteOrigin::Relay { basis, .. }) => (write, origin, *basis),
+            let (write, origin) = match item {
                 // A batch that the decider has lost holds many transactions.
+                OutgoingItem::Write(write, origin) if *origin != WriteOrigin::FormerDecider => (write, origin),
                 _ => continue,
             };
+            let seen = flight.seen_by(*origin);
             let Some(at_ms) = self.held_since_ms(flight, item).filter(|_| can_lose(write)) else {
                 continue;
             };
@@ -137,7 +182,7 @@ impl Relay {
                     } else {
                         rivals.replaced
                     };
-                    replaces(touch) && self.is_younger(last, seen, at_ms)
+                    touch.overwrites() && self.is_younger(last, seen, at_ms)
                 })
             };
             keys.extend(write.touches.iter().filter(has_lost).map(|touch| (*origin, &touch.key)));
@@ -153,43 +198,75 @@ impl Relay {
 
     /// Drops and saves the parts of a write that `is_lost` selects, or all of a write that cannot be
     /// split. Returns the rest.
-    fn without(&mut self, write: &WriteCommand, end: u64, is_lost: impl Fn(&KeyTouch) -> bool) -> Option<WriteCommand> {
-        let lost = write.filter(&is_lost).unwrap_or_else(|| write.clone());
+    fn without(
+        &mut self,
+        write: &WriteCommand,
+        end: u64,
+        is_lost: impl Fn(&Self, &KeyTouch) -> bool,
+    ) -> Option<WriteCommand> {
+        if !write.touches.iter().any(|touch| is_lost(self, touch)) {
+            return Some(write.clone());
+        }
+        let lost = write
+            .filter(|touch| is_lost(self, touch))
+            .unwrap_or_else(|| write.clone());
+        let rest = write.filter(|touch| !is_lost(self, touch));
         lost.keys().for_each(|key| self.drop_write(key, end));
         self.orders.push(RelayOrder::Save(RelaySide::Follower, lost.args));
-        write.filter(|touch| !is_lost(touch))
+        rest
+    }
+
+    /// Whether a write increments a counter that has since expired on the follower. The decider may
+    /// have begun the next window of a rate limit.
+    fn is_expired_count(&self, write: &WriteCommand, end: u64) -> bool {
+        let touch = &write.touches[0];
+        touch.counts()
+            && self.flights.removals(&touch.key, end).timed_out > end
+            && !self.flights.is_linked_from(&touch.key, end)
     }
 
     fn send_flight(&mut self, flight: &InFlightUnit) {
-        let lost_keys = self.lost_keys(flight);
+        let (lost_keys, end) = (self.lost_keys(flight), flight.end);
         for item in &flight.items {
-            let held_ms = self.held_since_ms(flight, item);
+            let (held_ms, seen) = (self.held_since_ms(flight, item), flight.seen);
             match item {
                 OutgoingItem::Write(write, WriteOrigin::FormerDecider) if self.has_kept(flight, write) => {}
+                // The probe that follows finds a key that lives on the decider.
+                OutgoingItem::Write(write, _) if self.is_expired_count(write, end) => {
+                    self.forbid_replay(&write.args[1], end)
+                }
                 OutgoingItem::Write(write, origin) => {
-                    let seen = match origin {
-                        WriteOrigin::Relay { basis, .. } => *basis,
-                        _ => flight.seen,
-                    };
-                    let is_lost = |touch: &KeyTouch| lost_keys.contains(&(*origin, &touch.key));
-                    if !write.touches.iter().any(is_lost) {
-                        self.send_write(write, flight.end, seen, held_ms);
-                    } else if let Some(rest) = self.without(write, flight.end, is_lost) {
-                        self.send_write(&rest, flight.end, seen, held_ms);
+                    let seen = flight.seen_by(*origin);
+                    let is_lost = |_: &Self, touch: &KeyTouch| lost_keys.contains(&(*origin, &touch.key));
+                    if lost_keys.is_empty() {
+                        self.send_write(write, WriteContext { end, seen, held_ms });
+                    } else if let Some(rest) = self.without(write, end, is_lost) {
+                        self.send_write(&rest, WriteContext { end, seen, held_ms });
                     }
                 }
-                OutgoingItem::Expiry(key) if defects::is_on(Mutation::ExpiryPassedOn) => {
-                    self.to_decider.push_write(&WriteCommand::deletion(key.clone()));
+                OutgoingItem::Expiry(key, _) if defects::is_on(Mutation::ExpiryPassedOn) => {
+                    self.to_decider.push_write(&WriteCommand::deletion(key.clone()), None);
                 }
-                OutgoingItem::Expiry(key) => self.to_decider.push(BatchStep::Probe(key.clone())),
+                OutgoingItem::Eviction(key) if self.rivals.get(key, seen).is_none() => {
+                    let step = self.eviction(key, end);
+                    self.to_decider.push(step);
+                }
+                OutgoingItem::Expiry(key, _) | OutgoingItem::Eviction(key) => {
+                    self.to_decider.push(BatchStep::Probe(key.clone()))
+                }
+                OutgoingItem::FieldExpiry(key, fields) => {
+                    self.to_decider
+                        .push(BatchStep::Fields(FieldStep::Probe, key.clone(), fields.clone()));
+                }
                 // As an expiry it must not remove what the decider has written meanwhile.
-                OutgoingItem::Unnoted(key) if self.rivals.get(key, flight.seen).is_some() => self.unsettle(key),
-                OutgoingItem::Unnoted(key) => {
-                    self.send_write(&WriteCommand::deletion(key.clone()), flight.end, flight.seen, held_ms)
-                }
+                OutgoingItem::Unnoted(key) if self.rivals.get(key, seen).is_some() => self.unsettle(key),
+                OutgoingItem::Unnoted(key) => self.send_write(
+                    &WriteCommand::deletion(key.clone()),
+                    WriteContext { end, seen, held_ms },
+                ),
             }
         }
-        (self.sent, self.backlog.seen) = (flight.end, flight.seen);
+        (self.sent, self.sent_seen) = (end, flight.seen);
         if self.to_decider.is_full(self.limits.batch_bytes) {
             self.flush_to_decider();
         }
@@ -206,34 +283,44 @@ impl Relay {
             return true;
         };
         let left = commands.get_mut(&write.touches[0].key[..]).filter(|left| **left > 0);
-        left.map(|left| *left -= 1).is_some()
+        // Expiry times are not counted, because the follower's script sets some of its own.
+        left.map(|left| *left -= usize::from(write.touches[0].part != KeyPart::Time))
+            .is_some()
     }
 
-    /// Forwards a write, except delayed parts that lose against newer decider writes. When it was
-    /// made, the follower had the decider's stream up to offset `seen`.
-    fn send_write(&mut self, write: &WriteCommand, end: u64, seen: u64, held_ms: Option<u64>) {
-        let Some(at_ms) = held_ms.filter(|_| can_lose(write)) else {
+    /// Forwards a write, except delayed parts that lose against newer decider writes.
+    fn send_write(&mut self, write: &WriteCommand, context: WriteContext) {
+        let WriteContext { end, seen, held_ms } = context;
+        let Some(at_ms) = held_ms else {
             return self.pass_to_decider(write, end);
         };
-        let is_younger = |byte: u64| self.is_younger(byte, seen, at_ms);
-        let rivals = |touch: &KeyTouch| self.rivals.get(&touch.key, seen).filter(|_| replaces(touch));
-        let is_late = |touch: &KeyTouch| rivals(touch).is_some_and(|rivals| is_younger(rivals.last_to(touch)));
+        let has_younger = |relay: &Self, key: &Bytes, last: &dyn Fn(&KeyWrites) -> u64| {
+            let rivals = relay.rivals.get(key, seen);
+            rivals.is_some_and(|rivals| relay.is_younger(last(rivals), seen, at_ms))
+        };
+        if write.is("RENAME") && has_younger(self, &write.args[2], &|rivals| rivals.replaced) {
+            self.without(write, end, |_, _| true);
+            return self.send_write(&WriteCommand::deletion(write.args[1].clone()), context);
+        }
+        if !can_lose(write) {
+            return self.pass_to_decider(write, end);
+        }
+        let is_late = |relay: &Self, touch: &KeyTouch| {
+            touch.overwrites() && has_younger(relay, &touch.key, &|rivals| rivals.last_to(touch))
+        };
         let first = &write.touches[0];
         let has_late_time = write.is("SET")
             && first.part == KeyPart::Whole
-            && rivals(first).is_some_and(|rivals| is_younger(rivals.time));
-        let (late, mut rest) = (write.filter(is_late), write.filter(|touch| !is_late(touch)));
-        if let Some(late) = late {
-            late.keys().for_each(|key| self.drop_write(key, end));
-            self.orders.push(RelayOrder::Save(RelaySide::Follower, late.args));
-        }
+            && first.overwrites()
+            && has_younger(self, &first.key, &|rivals| rivals.time);
+        let mut rest = self.without(write, end, is_late);
         if has_late_time && rest.is_some() {
             let options = [&b"KEEPTTL"[..], b"XX"].map(Bytes::from_static);
             rest = WriteCommand::of([&write.args[..3], &options].concat());
             self.drop_write(&first.key, end);
         }
         if let Some(rest) = rest {
-            let replacing = rest.touches.iter().filter(|touch| replaces(touch));
+            let replacing = rest.touches.iter().filter(|touch| touch.overwrites());
             replacing.for_each(|touch| self.sent_old.add_touch(touch, end));
             self.pass_to_decider(&rest, end);
         }
@@ -241,18 +328,43 @@ impl Relay {
 
     /// Unsettles `key` because the decider will not receive a write as the follower applied it.
     fn drop_write(&mut self, key: &[u8], end: u64) {
-        let writes = self.flights.touched.entry(key, end);
-        writes.doubtful = writes.doubtful.max(end);
+        self.forbid_replay(key, end);
         self.unsettle(key);
     }
 
+    fn forbid_replay(&mut self, key: &[u8], end: u64) {
+        let writes = self.flights.touched.entry(key, end);
+        writes.doubtful = writes.doubtful.max(end);
+    }
+
+    /// Returns the expiry time that a key gets if the partial write at offset `end` creates it.
+    fn inherited_expiry(&self, write: &WriteCommand, end: u64) -> KeyExpiry {
+        let (key, counts) = (&write.args[1], write.touches[0].counts());
+        let removals = self.flights.removals(key, end);
+        let had_time = || {
+            self.flights
+                .touched
+                .get(key, self.echoed)
+                .is_some_and(|writes| writes.time > self.echoed)
+        };
+        match self.times.after(key, end) {
+            // The other key would get a time that this one did not have then.
+            _ if self.flights.is_linked_from(key, end) => KeyExpiry::NEVER,
+            // A deletion that follows may lose against a newer write, and a counter would stay for ever.
+            _ if removals.timed_out > end || counts && removals.any > end => KeyExpiry::MISSING,
+            Some(time) => time,
+            // It is gone without a note. After a flush, only a counter that is known to expire is given up.
+            None if counts && (self.emptied_at < end || had_time()) => KeyExpiry::MISSING,
+            None => KeyExpiry::NEVER,
+        }
+    }
+
     fn pass_to_decider(&mut self, write: &WriteCommand, end: u64) {
-        if self.to_decider.push_write(write) {
+        let expiry = write.is_partial().then(|| self.inherited_expiry(write, end));
+        if self.to_decider.push_write(write, expiry) {
             self.counts.forwarded[0] += 1;
         } else {
-            write.keys().for_each(|key| self.drop_write(key, end));
-            self.orders
-                .push(RelayOrder::Save(RelaySide::Follower, write.args.clone()));
+            self.without(write, end, |_, _| true);
         }
     }
 

@@ -5,10 +5,13 @@
 //!    ^           |<-> big     |
 //!    \------------------------/ another conflict
 //! ```
+//!
+//! A big hash, set or sorted set stays at that stage while its members are copied.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use cfgserver_model::writes::MemberType;
 
 use super::RelaySide;
 use crate::batch::BatchStep;
@@ -18,6 +21,23 @@ const NAMES_AT_ONCE: usize = 1_000;
 /// Maximum reads of a big key per operator request. In-flight writes can invalidate each copy, and
 /// each read blocks the decider.
 const BIG_TRIES: u8 = 3;
+
+/// With more conflicting members, a big key is scanned instead.
+const MEMBERS_MAX: usize = 10_000;
+
+/// What is left to copy of a key, should it be too big to be copied in one piece.
+#[derive(Debug, Default)]
+struct MemberRepair {
+    /// The type of the key, once it is known to be big.
+    kind: Option<MemberType>,
+    /// Whether other members than `members` may differ.
+    needs_scan: bool,
+    is_scanning: bool,
+    members: VecDeque<Bytes>,
+    /// Whether another request is needed, if only for the key's expiry time.
+    is_due: bool,
+    is_requested: bool,
+}
 
 /// Progress of the copy of an unsettled key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +82,9 @@ pub(super) struct UnsettledKeys {
     copied: VecDeque<(u64, Bytes)>,
     /// Keys found to be big and not copied since, at any stage.
     big: BTreeMap<Bytes, Size>,
+    /// The keys of which only some members differ, and big keys that are copied by members.
+    repairs: BTreeMap<Bytes, MemberRepair>,
+    last_scanned: Bytes,
     /// Remaining read attempts for each still unsettled key of the last request to copy big keys.
     tries: BTreeMap<Bytes, u8>,
     /// Keys at stage `Big` that have attempts left.
@@ -96,6 +119,92 @@ impl UnsettledKeys {
 
     /// Queues a key for copying. Returns `false` if it was already awaiting a copy.
     pub(super) fn add(&mut self, key: &[u8]) -> bool {
+        if let Some(repair) = self.repairs.get_mut(key) {
+            repair.needs_scan = true;
+        }
+        self.enqueue(key)
+    }
+
+    /// Like [`UnsettledKeys::add`], if only this member or the expiry time differs.
+    pub(super) fn add_part(&mut self, key: &[u8], member: Option<&Bytes>) -> bool {
+        let is_new = self.enqueue(key);
+        if is_new {
+            self.repairs.entry(Bytes::copy_from_slice(key)).or_default();
+        }
+        if let Some(repair) = self.repairs.get_mut(key) {
+            repair.is_due = true;
+            match repair.members.len() < MEMBERS_MAX {
+                true => repair.members.extend(member.map(|name| Bytes::copy_from_slice(name))),
+                false => repair.needs_scan = true,
+            }
+        }
+        is_new
+    }
+
+    /// Returns the big keys that are being copied by members.
+    fn big_repairs(&mut self) -> impl Iterator<Item = (&Bytes, MemberType, &mut MemberRepair)> {
+        let is_big = |key: &Bytes| self.stages.get(key) == Some(&CopyStage::Big);
+        let repairs = self.repairs.iter_mut().filter(move |(_, repair)| repair.kind.is_some());
+        repairs.filter_map(move |(key, repair)| Some((key, repair.kind.filter(|_| is_big(key))?, repair)))
+    }
+
+    /// Returns the next key to scan. They take turns, because one may need scans for ever.
+    pub(super) fn begin_scan(&mut self) -> Option<(Bytes, MemberType)> {
+        let last = self.last_scanned.clone();
+        let due = self.big_repairs().filter(|(.., repair)| repair.needs_scan);
+        let (key, kind, repair) = due.min_by_key(|(key, ..)| **key <= last)?;
+        (repair.needs_scan, repair.is_scanning) = (false, true);
+        let key = key.clone();
+        self.last_scanned = key.clone();
+        Some((key, kind))
+    }
+
+    pub(super) fn queued_members(&self, key: &[u8]) -> usize {
+        self.repairs.get(key).map_or(0, |repair| repair.members.len())
+    }
+
+    pub(super) fn queue_members(&mut self, key: &[u8], names: Vec<Bytes>) {
+        if let Some(repair) = self.repairs.get_mut(key).filter(|repair| repair.is_scanning) {
+            repair.members.extend(names);
+            repair.is_due = true;
+        }
+    }
+
+    pub(super) fn finish_scan(&mut self, key: &[u8], has_same_type: bool) {
+        match self.repairs.get_mut(key).filter(|repair| repair.is_scanning) {
+            Some(repair) if has_same_type => (repair.is_scanning, repair.is_due) = (false, true),
+            Some(_) => _ = self.repairs.remove(key),
+            None => {}
+        }
+    }
+
+    /// Returns up to `count` members of a big key for the next request.
+    pub(super) fn ask_members(&mut self, count: usize) -> Option<(Bytes, MemberType, Vec<Bytes>)> {
+        if self.big.is_empty() {
+            return None;
+        }
+        let (key, kind, repair) = self
+            .big_repairs()
+            .find(|(.., repair)| repair.is_due && !repair.is_requested)?;
+        let names = BTreeSet::from_iter(repair.members.drain(..count.min(repair.members.len())));
+        (repair.is_requested, repair.is_due) = (true, !repair.members.is_empty());
+        Some((key.clone(), kind, names.into_iter().collect()))
+    }
+
+    /// Ends a request for members at offset `end`. If there is a list of those `left`, another
+    /// request follows.
+    pub(super) fn on_members_copied(&mut self, key: &Bytes, left: Option<Vec<Bytes>>, end: u64) {
+        let Some(repair) = self.repairs.get_mut(key).filter(|repair| repair.is_requested) else {
+            return;
+        };
+        (repair.is_requested, repair.is_due) = (false, repair.is_due || left.is_some());
+        repair.members.extend(left.into_iter().flatten());
+        if !repair.is_due && !repair.needs_scan && !repair.is_scanning {
+            self.set_copied(key.clone(), end);
+        }
+    }
+
+    fn enqueue(&mut self, key: &[u8]) -> bool {
         let stage = self.stage(key);
         if !matches!(stage, None | Some(CopyStage::Copied(_))) {
             return false;
@@ -158,6 +267,8 @@ impl UnsettledKeys {
 
     pub(super) fn set_copied(&mut self, key: Bytes, end: u64) {
         self.unfilled.remove(&key);
+        self.repairs.remove(&key);
+        self.ordered.remove(&key);
         // A small key that both sides write may never be settled.
         if self.big.remove(&key).is_none() {
             self.tries.remove(&key);
@@ -166,8 +277,15 @@ impl UnsettledKeys {
         self.copied.push_back((end, key));
     }
 
-    pub(super) fn set_big(&mut self, key: Bytes, elements: u64, bytes: u64) {
+    pub(super) fn set_big(&mut self, key: Bytes, elements: u64, bytes: u64, kind: Option<MemberType>) {
         self.unfilled.remove(&key);
+        let mut repair = self.repairs.remove(&key).unwrap_or_else(|| MemberRepair {
+            needs_scan: true,
+            ..MemberRepair::default()
+        });
+        repair.needs_scan |= repair.kind.is_some_and(|known| Some(known) != kind);
+        self.repairs
+            .extend(kind.map(|_| (key.clone(), MemberRepair { kind, ..repair })));
         self.stages.insert(key.clone(), CopyStage::Big);
         self.big.insert(key.clone(), Size { elements, bytes });
         match self.tries.get(&key) {
@@ -229,15 +347,16 @@ impl UnsettledKeys {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.waiting.is_empty() || !self.ordered.is_empty()
+        !self.waiting.is_empty() || !self.ordered.is_empty() || self.repairs.values().any(|repair| repair.is_due)
     }
 
     pub(super) fn big_count(&self) -> usize {
-        self.big.len()
+        self.big().count()
     }
 
     pub(super) fn big(&self) -> impl Iterator<Item = BigKey> {
-        self.big.iter().map(|(key, big)| BigKey {
+        let held = self.big.iter().filter(|(key, _)| !self.repairs.contains_key(*key));
+        held.map(|(key, big)| BigKey {
             key: key.clone(),
             elements: big.elements,
             bytes: big.bytes,
@@ -254,7 +373,7 @@ mod tests {
     /// A question for the key has found it big.
     fn find_big(unsettled: &mut UnsettledKeys) {
         assert_eq!(unsettled.ask(1, 1), [KEY]);
-        unsettled.set_big(KEY, 20_000, 1);
+        unsettled.set_big(KEY, 20_000, 1, None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 -- Reads keys, and publishes a fence at the place of the stream that their values belong to.
 -- KEYS: the mark. ARGV: the relay, the fence, the most elements and bytes of a key or 0 for any, the most bytes of the reply, the keys.
--- Returns for each key 0 if it is absent, its dump and time, or 1 with its elements and bytes. Keys behind a full reply are left out.
+-- Returns for each key 0 if it is absent, its dump and time, or its type, elements and bytes. Keys behind a full reply are left out.
 local mark = call('GET', KEYS[1])
 if not mark or string.sub(mark, 1, #ARGV[1] + 1) ~= ARGV[1] .. ':' then
   return redis.error_reply('GAP another relay has claimed this side')
@@ -12,7 +12,7 @@ for at = 6, #ARGV do
   if kind ~= 'none' then
     local elements, bytes = size_of(key, kind)
     if elements_max > 0 and (elements > elements_max or bytes > bytes_max) then
-      value = { 1, elements, bytes }
+      value = { kind, elements, bytes }
     else
       value = { call('DUMP', key), math.max(call('PEXPIRETIME', key), 0) }
       room = room - bytes

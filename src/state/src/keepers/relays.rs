@@ -17,6 +17,8 @@ const REQUEST_PROPAGATION_MS: DurationMs = 5_000;
 /// Lifetime of a request to copy big keys. A keeper that gets the pair later skips it, because the
 /// copy would block primaries unexpectedly.
 const BIG_ORDER_MS: DurationMs = 20_000;
+/// Lifetime of a request to flush both regions, so that it does not take effect after a partition.
+const FLUSH_ORDER_MS: DurationMs = 20_000;
 
 /// A keeper's configuration for the relay between two groups that hold the same keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +33,8 @@ pub struct RelayPair {
     pub fill: Option<(usize, u64)>,
     pub compare: u64,
     pub big: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub flush: u64,
 }
 
 /// One group of a relay's pair, and how to reach its primary and its stream.
@@ -87,6 +91,7 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
                 fill: joined.fill,
                 compare: joined.compare,
                 big: joined.big,
+                flush: joined.flush,
             };
             pairs.insert(first, pair);
         }
@@ -150,8 +155,12 @@ pub struct JoinedReport {
     /// The latest compare request that all relays have completed.
     #[serde(skip_serializing_if = "is_default")]
     pub compared_order: u64,
-    /// Number of keys whose values the latest comparisons could not compare: big keys, HyperLogLogs
-    /// and values of modules.
+    /// The lowest epoch of the running relays. A request to flush is done once it reaches that of the
+    /// request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub epoch: u64,
+    /// Number of keys whose values the latest comparisons could not compare: big keys, HyperLogLogs,
+    /// values of modules, and keys that one region has evicted.
     #[serde(skip_serializing_if = "is_default")]
     pub skipped: u64,
     /// Number of keys that differed for no known reason and were repaired.
@@ -243,6 +252,11 @@ impl JoinedReport {
                 self.compared_order.min(other.compared_order),
             ),
         };
+        self.epoch = match (self.running, other.running) {
+            (_, 0) => self.epoch,
+            (0, _) => other.epoch,
+            _ => self.epoch.min(other.epoch),
+        };
         for (sum, more) in [
             (&mut self.running, other.running),
             (&mut self.starting, other.starting),
@@ -297,6 +311,13 @@ impl KeeperRegistry {
                 name: name.clone(),
                 epoch,
             }));
+            let is_flushed = all.running >= pairs && all.epoch >= joined.flush;
+            if joined.flush > 0 && (is_flushed || is_older(joined.flush, FLUSH_ORDER_MS)) {
+                changes.push(JoinedChange::Flushed {
+                    name: name.clone(),
+                    epoch: joined.flush,
+                });
+            }
             let [compare, big] = [
                 (
                     joined.compare,

@@ -155,7 +155,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|joined",
-        usage: "[<name> [COMPARE|BIG|FILL <pool>|CHECK [<time>]]]",
+        usage: "[<name> [COMPARE|BIG|FLUSH|FILL <pool>|CHECK [<time>]]]",
         summary: "How far joined pools are, with their conflicts. Or compares them, copies big keys, fills a side, counts what does not fit. JSON.",
         since: "0.4.0",
         is_private: true,

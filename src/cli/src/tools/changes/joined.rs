@@ -29,10 +29,11 @@ const KEEPER_REPORT_DELAY: Duration = Duration::from_millis(2_500);
 
 pub const JOINED_HELP: &str = "\
 Joined pools have the same data in two regions, and clients write in both. The fleet file joins them.
-They are a preview: do not use them for caches, rate limits or presence. See docs/joined-pools.md.
+They are not for locks, queues or unique numbers. See docs/joined-pools.md.
 
   cfgserver joined                          # how far behind each is
   cfgserver joined carts                    # with the last conflicts, and the keys that are not settled
+  cfgserver joined carts --flush            # deletes all keys in both regions
   cfgserver joined carts-bj --check         # before it is joined: counts the commands that do not fit
   cfgserver joined carts --compare          # compares all keys now
   cfgserver region switch nj --pool carts   # nj decides from now on
@@ -61,7 +62,10 @@ pub struct JoinedOptions {
     /// Replace the keys of this pool in the servers where no region is known to have all data
     #[arg(long, value_name = "POOL")]
     fill: Option<String>,
-    /// With --big and --fill: go on without a question
+    /// Delete all keys in both regions
+    #[arg(long)]
+    flush: bool,
+    /// With --big, --fill and --flush: go on without a question
     #[arg(long)]
     yes: bool,
     /// Print it as JSON
@@ -79,6 +83,9 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &ClusterClien
         let mut status = ask(nodes, name).await?;
         let (mut has_new_defects, mut is_copied) = (false, false);
         if let (Some(name), Some(before)) = (name, status.joined.first().cloned()) {
+            if options.flush {
+                return flush(options, &before, operator, nodes).await;
+            }
             let order = async |words: &[&str]| {
                 let status: JoinedStatus =
                     send_change(operator, nodes, &[&["CFG", "JOINED", name], words].concat()).await?;
@@ -130,6 +137,47 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &ClusterClien
             },
         )
     })
+}
+
+/// Empties both pools, and waits until each relay has done so.
+async fn flush(
+    options: &JoinedOptions,
+    row: &JoinedRow,
+    operator: &Operator,
+    nodes: &ClusterClient,
+) -> anyhow::Result<u8> {
+    let (name, [one, other]) = (row.name.as_str(), &row.pools);
+    if row.stopped() > row.report.undecided.len() as u64 {
+        let why = format!(
+            "{name} cannot be flushed while replication is stopped: {}",
+            row.why_stopped()
+        );
+        return Ok(report_refusal(nodes, &why));
+    }
+    if !is_confirmed(
+        options.yes,
+        "--flush",
+        &format!("Delete all keys of {one} and {other}?"),
+    )? {
+        return Ok(EXIT_FAILED);
+    }
+    let begun: JoinedStatus = send_change(operator, nodes, &["CFG", "JOINED", name, "FLUSH"]).await?;
+    let order = begun
+        .joined
+        .first()
+        .context("the pools are no longer joined")?
+        .flush_order;
+    let is_flushed = |row: &JoinedRow| is_filled(row) && row.report.epoch >= order;
+    let is_given_up = |row: &JoinedRow| row.flush_order == 0 && row.report.epoch < order;
+    let status = wait(nodes, name, |row| is_flushed(row) || is_given_up(row)).await?;
+    let is_done = status.joined.iter().all(is_flushed);
+    say_document(options.json, &status.joined, || match is_done {
+        true => format!("Flushed {one} and {other}.\n"),
+        false => format!(
+            "Not all servers of {name} were flushed. That needs a running relay for each, in a keeper of 0.5.0 or later.\n"
+        ),
+    })?;
+    Ok(if is_done { EXIT_OK } else { EXIT_PENDING })
 }
 
 async fn ask(nodes: &ClusterClient, name: Option<&str>) -> anyhow::Result<JoinedStatus> {

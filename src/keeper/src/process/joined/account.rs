@@ -133,6 +133,7 @@ impl PairStats {
         let no_copies = no_copies.filter(|_| unsettled > 0);
         let report = JoinedReport {
             running: 1,
+            epoch: relay.epoch(),
             filling: u64::from(relay.filling() != FillMode::No),
             behind_ms: relay.lag_ms(),
             behind_bytes: relay.lag_bytes(),

@@ -7,15 +7,15 @@ use cfgserver_io::random;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_relay::{
-    APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillMode, ObservedSide, RelayMark, StartPlan,
-    UNSETTLED_SET_KEY,
+    APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillMode, LOOKUP_SCRIPT, MEMBERS_SCRIPT,
+    ObservedSide, RelayMark, RelaySide, StartPlan, UNSETTLED_SET_KEY,
 };
 use cfgserver_state::keepers::{PairSide, RelayPair, ReplicationIds};
 use tracing::{info, warn};
 
 use super::super::Keeper;
 use super::RelayStopReason;
-use super::primary::{FIRST_CURSOR, PrimaryConnection, REPLY_TIMEOUT, arg};
+use super::primary::{FIRST_CURSOR, PrimaryConnection, REPLY_TIMEOUT, arg, bulks, milliseconds};
 use super::streams::{KeeperStream, OpenStreamError};
 
 /// History counts as lost only after no keeper has had it for this long, since the one that has it
@@ -23,17 +23,36 @@ use super::streams::{KeeperStream, OpenStreamError};
 const GONE_MS: DurationMs = 15_000;
 const NAMES_AT_ONCE: usize = 10_000;
 
-/// For each side, the replication ID that cannot be read from the required offset, and since when.
+/// How long a side that evicts keys may lack its mark before it is filled. Its keeper restores an
+/// evicted mark.
+const EVICTED_MARK_MS: DurationMs = 3_000;
+
+/// What has kept the last relays from resuming, and since when.
 #[derive(Default)]
-pub(super) struct HistoryGaps([Option<(String, Instant)>; 2]);
+pub(super) struct HistoryGaps {
+    /// For each side, the replication ID that cannot be read from the required offset.
+    streams: [Option<(String, Instant)>; 2],
+    mark: Option<Instant>,
+}
+
+/// The scripts that a running relay calls, in the order of their digests.
+#[derive(Clone, Copy)]
+pub(super) enum Script {
+    Apply,
+    Copy,
+    Members,
+    Lookup,
+}
+
+const SCRIPTS: [&str; 4] = [APPLY_SCRIPT, COPY_SCRIPT, MEMBERS_SCRIPT, LOOKUP_SCRIPT];
 
 /// One side of a started relay: the connection to its primary and its replication stream.
 pub(super) struct ClaimedSide {
     pub(super) primary: PrimaryConnection,
     pub(super) feed: KeeperStream,
     pub(super) id: String,
-    /// SHA1 digests of the apply and copy scripts loaded on the primary.
-    pub(super) scripts: [Bytes; 2],
+    /// SHA1 digests of the scripts loaded on the primary, by [`Script`].
+    pub(super) scripts: Vec<Bytes>,
     /// The primary's clock in Unix milliseconds, and the local instant of that reading.
     pub(super) time: (u64, Instant),
     pub(super) was_empty: bool,
@@ -84,6 +103,18 @@ pub(super) async fn start_relay(
     }
     again.found.mark = first.found.mark;
     let (mut seen, mut primaries) = ([again, second], [one, other]);
+    let may_be_evicted =
+        |side: usize| !seen[side].has_mark && seen[1 - side].has_mark && seen[side].info.evicted_keys > 0;
+    match (0..2).find(|side| may_be_evicted(*side)) {
+        Some(side) if keeper.clock.now().since(*gaps.mark.get_or_insert(keeper.clock.now())) < EVICTED_MARK_MS => {
+            return Err(RelayStopReason::Fault(format!(
+                "{}: its mark is missing",
+                pair.sides[side].primary
+            )));
+        }
+        Some(_) => {}
+        None => gaps.mark = None,
+    }
     let (start, [feed, other_feed]) = open_streams(keeper, pair, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
     let names = match start.marks[follower].filling {
@@ -93,7 +124,11 @@ pub(super) async fn start_relay(
     let mut times = [(0, Instant::default()); 2];
     for side in [decider, follower] {
         let (primary, mark) = (&mut primaries[side], &start.marks[side]);
-        let forgets = u8::from(mark.is_decider || mark.filling != FillMode::No);
+        let forgets = match mark.is_decider || mark.filling != FillMode::No {
+            _ if start.flushes => "all",
+            true => "names",
+            false => "",
+        };
         let behind = if seen[side].has_mark { arg(claim) } else { Bytes::new() };
         let first = claim_request(primary, [behind, mark.text(), arg(forgets)]);
         let asked_at = keeper.clock.now();
@@ -108,6 +143,9 @@ pub(super) async fn start_relay(
     }
     let (joined, server, decides) = (&pair.joined, &pair.server, &pair.sides[decider].region);
     match start.marks[follower].filling {
+        _ if start.flushes => {
+            warn!(target: "cfgserver::keeper", joined, server, decides, "both regions were flushed on request")
+        }
         FillMode::No => info!(target: "cfgserver::keeper", joined, server, decides, "relay runs"),
         _ => {
             warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay runs, and copies all keys")
@@ -119,7 +157,7 @@ pub(super) async fn start_relay(
         scripts,
         id: seen[side].found.ids.id.clone(),
         time: times[side],
-        was_empty: seen[side].found.is_empty,
+        was_empty: seen[side].found.is_empty && !start.flushes,
         release: seen[side].info.release.clone(),
     };
     let [one, other] = primaries;
@@ -140,17 +178,14 @@ async fn prepare(
     keeper: &Keeper,
     pair: &RelayPair,
     side: usize,
-) -> Result<(PrimaryConnection, [Bytes; 2]), RelayStopReason> {
+) -> Result<(PrimaryConnection, Vec<Bytes>), RelayStopReason> {
     let mut primary = PrimaryConnection::connect(pair, side, &keeper.config.tls).await?;
-    let requests = [
-        request(["INFO"]),
-        request(["SCRIPT", "LOAD", APPLY_SCRIPT]),
-        request(["SCRIPT", "LOAD", COPY_SCRIPT]),
-    ];
-    match primary.call(&requests, REPLY_TIMEOUT).await?.as_slice() {
-        [Reply::Bulk(info), Reply::Bulk(apply), Reply::Bulk(copy)] => {
+    let loads = SCRIPTS.map(|script| request(["SCRIPT", "LOAD", script]));
+    let requests = [&[request(["INFO"])], &loads[..]].concat();
+    match bulks(&primary.call(&requests, REPLY_TIMEOUT).await?).as_slice() {
+        [info, digests @ ..] if digests.len() == SCRIPTS.len() => {
             facts(info, &pair.sides[side])?;
-            Ok((primary, [apply.clone(), copy.clone()]))
+            Ok((primary, digests.to_vec()))
         }
         _ => Err(primary.unexpected_reply()),
     }
@@ -237,6 +272,7 @@ async fn open_streams(
         epoch: pair.epoch,
         decider: pair.decider,
         fill: pair.fill,
+        flush: pair.flush,
     };
     loop {
         let found = seen.each_ref().map(|seen| seen.found.clone());
@@ -245,6 +281,11 @@ async fn open_streams(
         let open = |side: usize| {
             KeeperStream::open(
                 &pair.sides[side],
+                if side == start.decider {
+                    RelaySide::Decider
+                } else {
+                    RelaySide::Follower
+                },
                 &found[side].ids.id,
                 start.read_after[side],
                 &keeper.config.tls,
@@ -263,7 +304,7 @@ async fn open_streams(
         let now = keeper.clock.now();
         let mut patient = None;
         for side in (0..2).filter(|side| !feeds[*side]) {
-            let (found, gap) = (&mut seen[side].found, &mut gaps.0[side]);
+            let (found, gap) = (&mut seen[side].found, &mut gaps.streams[side]);
             gap.take_if(|(id, _)| *id != found.ids.id);
             let (_, since) = gap.get_or_insert_with(|| (found.ids.id.clone(), now));
             if now.since(*since) < GONE_MS || start.read_after[side] >= found.head {
@@ -283,17 +324,10 @@ async fn names(primary: &mut PrimaryConnection) -> Result<Vec<Bytes>, RelayStopR
     let (mut names, mut cursor) = (Vec::new(), Some(arg(FIRST_CURSOR)));
     while let Some(from) = cursor {
         let (page, next) = primary
-            .scan(&["SSCAN", UNSETTLED_SET_KEY], &from, NAMES_AT_ONCE)
+            .scan(&["SSCAN", UNSETTLED_SET_KEY].map(arg), &from, NAMES_AT_ONCE)
             .await?;
         names.extend(page);
         cursor = next;
     }
     Ok(names)
-}
-
-/// Parses a `TIME` reply into Unix milliseconds.
-fn milliseconds(reply: &Reply) -> Option<u64> {
-    let Reply::Array(parts) = reply else { return None };
-    let number = |place: usize| parts.get(place)?.as_text()?.parse::<u64>().ok();
-    Some(number(0)? * 1_000 + number(1)? / 1_000)
 }

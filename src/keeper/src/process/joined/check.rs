@@ -10,7 +10,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, Timestamp};
 use cfgserver_redis::{InstanceTarget, Link};
 use cfgserver_relay::{
-    BIG_KEYS_REASON, COUNT_BIG_KEYS_SCRIPT, StreamItem, UnitAssembler, incompatibility, script_with_limits,
+    BIG_KEYS_REASON, COUNT_BIG_KEYS_SCRIPT, StreamItem, UnitAssembler, incompatibilities, script_with_limits,
 };
 use cfgserver_state::keepers::{CheckedGroup, StreamCheckReport};
 
@@ -80,7 +80,7 @@ async fn count(keeper: &Keeper, kept: &HostedGroup, until: Timestamp) -> anyhow:
     let target =
         InstanceTarget::new(*group.sources.last().context("no primary")?, &group.login).with_tls(&keeper.config.tls);
     let mut link = Link::connect_for_data(&target, REPLY_TIMEOUT).await?;
-    let (id, byte) = stream_head(&mut link).await?;
+    let (id, byte, _) = stream_head(&mut link).await?;
     let mut feed = LocalStream::after(kept, &id, byte).context("another history")?;
     let (mut units, mut sample) = (UnitAssembler::without_waiting(), KeySample::default());
     let (mut big, mut asks_at) = (0, keeper.clock.now());
@@ -114,16 +114,13 @@ async fn count(keeper: &Keeper, kept: &HostedGroup, until: Timestamp) -> anyhow:
 fn add(counts: &mut CheckedGroup, units: &mut UnitAssembler, sample: &mut KeySample) {
     counts.is_read = true;
     let of_clients = std::iter::from_fn(|| units.next(0)).filter(|unit| unit.mark().is_none());
-    for item in of_clients
-        .flat_map(|unit| unit.items)
-        .filter(|item| !matches!(item, StreamItem::Signal(_)))
-    {
-        counts.writes += 1;
-        if let Some(why) = incompatibility(&item) {
-            *counts.unfit.entry(why).or_default() += 1;
-        }
-        if let StreamItem::Write(write) = &item {
-            write.keys().for_each(|key| sample.take(key));
+    for unit in of_clients {
+        incompatibilities(&unit.items).for_each(|why| *counts.unfit.entry(why).or_default() += 1);
+        for item in unit.items.iter().filter(|item| !matches!(item, StreamItem::Signal(_))) {
+            counts.writes += 1;
+            if let StreamItem::Write(write) = item {
+                write.keys().for_each(|key| sample.take(key));
+            }
         }
     }
 }

@@ -1,14 +1,16 @@
 //! Scans all keys of a pair, for the follower's initial sync and for the periodic comparison of
-//! both sides.
+//! both sides, and the members of big keys that may differ.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cfgserver_failover::detection::parse_info;
 use cfgserver_io::lock;
 use cfgserver_model::DurationMs;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_relay::{DIGEST_SCRIPT, FillMode, KeyDump, Relay, is_relay_key, script_with_limits};
+use cfgserver_model::writes::MemberType;
+use cfgserver_relay::{DIGEST_SCRIPT, FillMode, KeyDump, MEMBER_TYPES, Relay, is_relay_key, script_with_limits};
 use tracing::{error, info};
 
 use super::RelayStopReason;
@@ -39,6 +41,10 @@ const SETTLE: Duration = Duration::from_millis(1_200);
 const OPAQUE: &[u8] = b"?";
 /// Prefix of a digest that covers only the size of a big key.
 const SIZE_ONLY: &[u8] = b"#";
+/// Page size for the members of a big key.
+const SCANNED_MEMBERS: usize = 1_000;
+/// Minimum pause after the scan of a big key. Otherwise it is as long as the scan was.
+const MEMBER_SCAN_PAUSE_MS: DurationMs = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Scans a pair's keys alongside a running relay, for the initial sync and for comparisons.
@@ -75,9 +81,50 @@ impl KeyScanner<'_> {
                 compared = Box::pin(self.compare(order > done)) => compared?,
                 _ = wanted.wait_for(|pair| pair.compare > order) => continue,
             };
-            lock(self.session.account).record_comparison(order, skipped, clock.wall());
+            if let Some(skipped) = skipped {
+                lock(self.session.account).record_comparison(order, skipped, clock.wall());
+            }
             rest_ms = COMPARE_INTERVAL_MS;
         }
+    }
+
+    /// Lists the members of big keys for the relay, whenever it needs them.
+    pub(super) async fn scan_big_keys(&self) -> Result<Infallible, RelayStopReason> {
+        let clock = self.session.keeper.clock;
+        loop {
+            self.shared.member_scan.notified().await;
+            let (scan, began_at) = (lock(&self.shared.relay).begin_member_scan(), clock.now());
+            let Some((key, kind)) = scan else { continue };
+            let has_same_type = Box::pin(self.scan_members(&key, kind)).await?;
+            lock(&self.shared.relay).finish_member_scan(&key, has_same_type);
+            self.shared.wakeup.notify_one();
+            let pause_ms = clock.now().since(began_at).max(MEMBER_SCAN_PAUSE_MS);
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    /// Returns `false` if the key has another type on the follower.
+    async fn scan_members(&self, key: &Bytes, kind: MemberType) -> Result<bool, RelayStopReason> {
+        let Some((_, _, command)) = MEMBER_TYPES.iter().find(|(its, ..)| *its == kind) else {
+            return Ok(false);
+        };
+        let step = if kind == MemberType::Set { 1 } else { 2 };
+        for (side, mut primary) in self.connect().await?.into_iter().enumerate().rev() {
+            let mut cursor = Some(arg(FIRST_CURSOR));
+            while let Some(from) = cursor {
+                let (words, next) = match primary.scan(&[arg(command), key.clone()], &from, SCANNED_MEMBERS).await {
+                    // The next request for members tells the relay what has become of the decider's key.
+                    Err(RelayStopReason::Fault(why)) if why.contains("WRONGTYPE") => return Ok(side == 0),
+                    page => page?,
+                };
+                self.until(|relay| relay.wants_members(key)).await;
+                let names = words.iter().step_by(step).map(|name| Bytes::copy_from_slice(name));
+                lock(&self.shared.relay).on_scanned_members(key, names.collect());
+                self.shared.wakeup.notify_one();
+                cursor = next;
+            }
+        }
+        Ok(true)
     }
 
     async fn until(&self, holds: impl Fn(&Relay) -> bool) {
@@ -108,7 +155,7 @@ impl KeyScanner<'_> {
         for side in 0..1 + usize::from(self.has_own_keys) {
             let mut cursor = Some(arg(FIRST_CURSOR));
             while let Some(from) = cursor {
-                let (keys, next) = both[side].scan(&["SCAN"], &from, FILL_KEYS).await?;
+                let (keys, next) = both[side].scan(&[arg("SCAN")], &from, FILL_KEYS).await?;
                 if is_saving {
                     // The first round has just copied those that the decider has.
                     self.save_differing(&mut both, &keys, side == 1).await?;
@@ -166,29 +213,45 @@ impl KeyScanner<'_> {
     }
 
     /// Compares all keys, and returns the number of those whose values could not be compared.
-    async fn compare(&self, is_hurried: bool) -> Result<u64, RelayStopReason> {
+    /// Without a request, a cache is left alone if the comparison would count as a use of each key.
+    async fn compare(&self, is_hurried: bool) -> Result<Option<u64>, RelayStopReason> {
         let count = if is_hurried { HURRIED_KEYS } else { COMPARED_KEYS };
         self.wait_for_turn(0, is_hurried).await;
         let (mut both, mut suspects, mut skipped) = (self.connect().await?, Vec::new(), 0);
+        let mut evicts = [false; 2];
+        for (primary, evicts) in both.iter_mut().zip(&mut evicts) {
+            let reply = primary.query(request(["INFO"]), BULK_REPLY_TIMEOUT).await?;
+            let info =
+                parse_info(reply.as_text().unwrap_or_default().as_bytes()).map_err(|_| primary.unexpected_reply())?;
+            // A promoted replica has not counted the evictions of its former primary.
+            let is_full = info.memory.evicts && info.memory.limit > 0 && info.memory.used > info.memory.limit / 10 * 9;
+            *evicts = info.evicted_keys > 0 || is_full;
+            if *evicts && !is_hurried && !info.release.has_no_touch() {
+                return Ok(None);
+            }
+        }
         for side in 0..2 {
             let mut cursor = Some(arg(FIRST_CURSOR));
             while let Some(from) = cursor {
                 self.until(Relay::is_caught_up).await;
-                let (keys, next) = both[side].scan(&["SCAN"], &from, count).await?;
+                let (keys, next) = both[side].scan(&[arg("SCAN")], &from, count).await?;
                 let differs = |[own, other]: [&Bytes; 2]| {
-                    skipped += u64::from(side == 0 && (own.starts_with(OPAQUE) || own.starts_with(SIZE_ONLY)));
-                    own != other
+                    let is_evicted = own != other && (own.is_empty() && evicts[0] || other.is_empty() && evicts[1]);
+                    let is_opaque = side == 0 && (own.starts_with(OPAQUE) || own.starts_with(SIZE_ONLY));
+                    skipped += u64::from(is_evicted || is_opaque);
+                    own != other && !is_evicted
                 };
                 suspects.extend(by_digests(&mut both, &keys, differs).await?);
                 if suspects.len() >= SUSPECTS_MAX {
-                    self.look_again(&mut both, std::mem::take(&mut suspects)).await?;
+                    self.look_again(&mut both, std::mem::take(&mut suspects), evicts)
+                        .await?;
                 }
                 self.wait_for_turn(keys.len(), is_hurried).await;
                 cursor = next;
             }
         }
-        self.look_again(&mut both, suspects).await?;
-        Ok(skipped)
+        self.look_again(&mut both, suspects, evicts).await?;
+        Ok(Some(skipped))
     }
 
     async fn wait_for_turn(&self, keys: usize, is_hurried: bool) {
@@ -207,8 +270,14 @@ impl KeyScanner<'_> {
     }
 
     /// Rechecks differing keys, most of which differ only because a write is in flight. Keys that
-    /// still differ without any write are copied.
-    async fn look_again(&self, both: &mut PrimaryPair, mut suspects: Vec<Bytes>) -> Result<(), RelayStopReason> {
+    /// still differ without any write are copied. That is no defect where a side `evicts`: a counter
+    /// that it has evicted begins again there.
+    async fn look_again(
+        &self,
+        both: &mut PrimaryPair,
+        mut suspects: Vec<Bytes>,
+        evicts: [bool; 2],
+    ) -> Result<(), RelayStopReason> {
         if suspects.is_empty() {
             return Ok(());
         }
@@ -223,7 +292,7 @@ impl KeyScanner<'_> {
         tokio::time::sleep(SETTLE).await;
         let defects = lock(&self.shared.relay).repair(still);
         self.shared.wakeup.notify_one();
-        if !defects.is_empty() {
+        if !defects.is_empty() && evicts == [false; 2] {
             let RelaySession {
                 keeper, pair, account, ..
             } = self.session;

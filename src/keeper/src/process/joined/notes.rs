@@ -1,5 +1,5 @@
-//! Publishes a joined group's notes (write arrival times, and which deletions were expiries) on its
-//! primary, where they enter the replication stream.
+//! Publishes a joined group's notes on its primary, where they enter the replication stream, and
+//! restores its mark if the primary evicts it.
 //!
 //! Every keeper in the region does so, so that no notes are missed while one restarts.
 
@@ -12,23 +12,28 @@ use cfgserver_failover::detection::parse_info;
 use cfgserver_io::{lock, random};
 use cfgserver_leader::planned_work::setting_value;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role};
+use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_redis::{InstanceTarget, Link, PubSubEvent, Subscription};
-use cfgserver_relay::{RelaySignal, SIGNAL_CHANNEL, StreamAnnotator, has_expired_events};
+use cfgserver_relay::{
+    KeyEvent, LOOKUP_SCRIPT, MARK_PREFIX, RESTORE_MARK_SCRIPT, RelaySignal, SIGNAL_CHANNEL, StreamAnnotator,
+    has_expired_events, with_key_events,
+};
+use cfgserver_state::keepers::KeeperGroupConfig;
 use tracing::warn;
 
 use super::super::Keeper;
 use super::super::kept::HostedGroup;
-use super::primary::REPLY_TIMEOUT;
+use super::primary::{REPLY_TIMEOUT, arg, milliseconds};
 use super::streams::LocalStream;
 
-const EVENTS: &str = "__keyevent@0__:expired";
 const SETTING: &str = "notify-keyspace-events";
 const RETRY: Duration = Duration::from_millis(200);
 /// Publishing failures are reported once they last this long. Longer than a failover takes.
 const FAULT_MS: DurationMs = 15_000;
 /// Timeout for publishing a note. A primary that has paused writes also blocks notes.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// An evicted mark is restored only this soon after the stream has shown that it is missing.
+const RESTORE_MS: DurationMs = 1_000;
 
 /// Publishes notes whenever the group is joined, until the task is dropped.
 pub(super) async fn publish_notes(keeper: &Keeper, kept: &HostedGroup) {
@@ -41,8 +46,8 @@ pub(super) async fn publish_notes(keeper: &Keeper, kept: &HostedGroup) {
         let Some(primary) = group.sources.last() else { return };
         let target = InstanceTarget::new(*primary, &group.login).with_tls(&keeper.config.tls);
         let Err(error) = tokio::select! {
-            ended = Box::pin(note(keeper, kept, &target, &mut failed_at)) => ended,
-            _ = wanted.wait_for(|now| !now.is_joined || now.sources.last() != Some(primary) || now.login != group.login) => continue,
+            ended = Box::pin(note(keeper, kept, &group, &target, &mut failed_at)) => ended,
+            _ = wanted.wait_for(|now| !now.is_joined || now.sources.last() != Some(primary) || now.login != group.login || now.peer != group.peer) => continue,
         };
         let now = keeper.clock.now();
         if now.since(*failed_at.get_or_insert(now)) >= FAULT_MS {
@@ -66,29 +71,49 @@ async fn ask(link: &mut Link, words: Vec<Bytes>, limit: Duration) -> anyhow::Res
     }
 }
 
-/// Returns the primary's replication ID and offset. The offset is never inside a command or a
+/// Returns the primary's replication ID, offset and release. The offset is never inside a command or a
 /// transaction.
-pub(super) async fn stream_head(link: &mut Link) -> anyhow::Result<(String, u64)> {
+pub(super) async fn stream_head(link: &mut Link) -> anyhow::Result<(String, u64, ServerRelease)> {
     let info = ask(link, request(["INFO"]), REPLY_TIMEOUT).await?;
     let InstanceInfo {
         role,
         lineage,
         primary_offset,
+        release,
         ..
     } = parse_info(info.as_text().unwrap_or_default().as_bytes())?;
     ensure!(role == Role::Primary, "it is no primary");
     Ok((
         lineage.context("it shows no replication id")?.replid.to_string(),
         primary_offset,
+        release,
     ))
 }
 
-/// Returns the primary's `notify-keyspace-events` value if it lacks `expired` events; otherwise
-/// `None`.
-async fn without_events(link: &mut Link) -> anyhow::Result<Option<String>> {
+async fn event_setting(link: &mut Link) -> anyhow::Result<String> {
     let reply = ask(link, request(["CONFIG", "GET", SETTING]), REPLY_TIMEOUT).await?;
-    let events = setting_value(&reply).context("it does not show its settings")?;
-    Ok((!has_expired_events(events)).then(|| events.to_string()))
+    Ok(setting_value(&reply)
+        .context("it does not show its settings")?
+        .to_owned())
+}
+
+/// Enables the keyspace events that notes need, and returns the resulting setting. A value from the
+/// fleet file is left as it is if notes are possible at all: a rollout would restore it.
+async fn enable_events(link: &mut Link, is_managed: bool) -> anyhow::Result<String> {
+    let present = event_setting(link).await?;
+    let Some(wanted) = with_key_events(&present) else {
+        return Ok(present);
+    };
+    match has_expired_events(&present) {
+        true if is_managed => {}
+        has_notes => {
+            let changed = ask(link, request(["CONFIG", "SET", SETTING, &wanted]), REPLY_TIMEOUT).await;
+            changed
+                .map(drop)
+                .or_else(|error| if has_notes { Ok(()) } else { Err(error) })?;
+        }
+    }
+    event_setting(link).await
 }
 
 /// Reads the subscription until `is_last` matches, passing earlier events to `noter`.
@@ -112,11 +137,10 @@ async fn events_until(
 }
 
 fn take_event(noter: &mut StreamAnnotator, pushed: &PubSubEvent) -> anyhow::Result<()> {
-    if let PubSubEvent::Message { channel, text } = pushed {
-        ensure!(
-            channel != EVENTS || noter.on_expired(text),
-            "its stream does not arrive"
-        );
+    if let PubSubEvent::Message { channel, text } = pushed
+        && let Some(event) = KeyEvent::ALL.into_iter().find(|event| channel == event.channel())
+    {
+        ensure!(noter.on_event(event, text), "its stream does not arrive");
     }
     Ok(())
 }
@@ -124,23 +148,22 @@ fn take_event(noter: &mut StreamAnnotator, pushed: &PubSubEvent) -> anyhow::Resu
 async fn note(
     keeper: &Keeper,
     kept: &HostedGroup,
+    group: &KeeperGroupConfig,
     target: &InstanceTarget,
     failed_at: &mut Option<Instant>,
 ) -> anyhow::Result<Infallible> {
     ensure!(kept.is_receiving(), "its stream does not arrive");
     let mut link = Link::connect_for_data(target, REPLY_TIMEOUT).await?;
-    let (id, byte) = stream_head(&mut link).await?;
+    let (id, byte, release) = stream_head(&mut link).await?;
     let mut feed = LocalStream::after(kept, &id, byte).context("the keeper has another history")?;
-    if let Some(events) = without_events(&mut link).await? {
-        ask(
-            &mut link,
-            request(["CONFIG", "SET", SETTING, &format!("{events}Ex")]),
-            REPLY_TIMEOUT,
-        )
-        .await?;
-    }
+    let setting = enable_events(&mut link, group.has_managed_events).await?;
+    let has_field_events = release.has_field_expiry() && setting.contains(['h', 'A']);
     let mut events = Subscription::new(Link::connect_for_data(target, REPLY_TIMEOUT).await?);
-    events.change("SUBSCRIBE", EVENTS);
+    for event in KeyEvent::ALL {
+        if event != KeyEvent::FieldsDeleted || has_field_events {
+            events.change("SUBSCRIBE", event.channel());
+        }
+    }
     events.change("SUBSCRIBE", SIGNAL_CHANNEL);
     events.ping();
     events_until(&mut events, None, |pushed| *pushed == PubSubEvent::Pong).await?;
@@ -164,11 +187,27 @@ async fn note(
     )
     .await?;
     events.change("UNSUBSCRIBE", SIGNAL_CHANNEL);
-    let mut noter: Option<StreamAnnotator> = None;
+    let mark_key = group.peer.as_ref().map(|peer| arg(format_args!("{MARK_PREFIX}{peer}")));
+    let mut mark = match &mark_key {
+        // A value of another type is for the relay to report.
+        Some(key) => match link.call(&[vec![arg("GET"), key.clone()]], REPLY_TIMEOUT).await?.pop() {
+            Some(Reply::Bulk(text)) => Some(text),
+            _ => None,
+        },
+        None => None,
+    };
+    let (mut noter, mut head): (Option<StreamAnnotator>, _) = (None, None);
     loop {
+        match mark_key
+            .as_ref()
+            .zip(noter.as_ref().and_then(StreamAnnotator::evicted_mark))
+        {
+            Some((key, text)) => restore_mark(&mut link, [key, text], feed.offset(), &mut head).await?,
+            None => head = None,
+        }
         let due_ms = noter.as_ref().and_then(|noter| noter.due_in_ms(keeper.clock.wall().0));
         if let (Some(0), Some(noter)) = (due_ms, &mut noter) {
-            publish(noter, &mut link, &mut events).await?;
+            publish(noter, &mut link, &mut events, &setting, keeper.clock.wall().0).await?;
             if failed_at.take().is_some() {
                 lock(&keeper.joined.unnoted).remove(&kept.name);
             }
@@ -181,7 +220,7 @@ async fn note(
                 feed.consume(&parts.context("the keeper has another history")?, |command| match &mut noter {
                     Some(noter) if command.database == Some(0) => noter.on_command(&command.args, command.end, now_ms),
                     Some(_) => {}
-                    None => noter = is_beginning(&command.args).then(|| StreamAnnotator::new(command.end)),
+                    None => noter = is_beginning(&command.args).then(|| StreamAnnotator::new(command.end, mark.take(), has_field_events)),
                 })?;
             }
             pushed = events.next(), if noter.is_some() => noter.as_mut().map_or(Ok(()), |noter| take_event(noter, &pushed?))?,
@@ -190,17 +229,60 @@ async fn note(
     }
 }
 
-async fn publish(noter: &mut StreamAnnotator, link: &mut Link, events: &mut Subscription) -> anyhow::Result<()> {
+/// Restores an evicted mark once the stream has been read up to `head`: an offset of the primary, and
+/// its time. An outdated mark would make a relay apply writes twice.
+async fn restore_mark(
+    link: &mut Link,
+    mark: [&Bytes; 2],
+    read: u64,
+    head: &mut Option<(u64, u64)>,
+) -> anyhow::Result<()> {
+    loop {
+        let (offset, at_ms) = match *head {
+            Some(known) => known,
+            None => {
+                let time = ask(link, request(["TIME"]), REPLY_TIMEOUT).await?;
+                let at_ms = milliseconds(&time).context("it does not show its time")?;
+                *head.insert((stream_head(link).await?.1, at_ms))
+            }
+        };
+        if read < offset {
+            return Ok(());
+        }
+        let mut words = request(["EVAL", RESTORE_MARK_SCRIPT, "1"]);
+        words.extend(mark.into_iter().cloned().chain([arg((at_ms + RESTORE_MS) / 1_000)]));
+        ask(link, words, PUBLISH_TIMEOUT).await?;
+        *head = None;
+    }
+}
+
+async fn publish(
+    noter: &mut StreamAnnotator,
+    link: &mut Link,
+    events: &mut Subscription,
+    setting: &str,
+    now_ms: u64,
+) -> anyhow::Result<()> {
     if noter.needs_events() {
         events.ping();
-        let (arrived, setting) = tokio::join!(
+        let (arrived, present) = tokio::join!(
             events_until(events, Some(noter), |pushed| *pushed == PubSubEvent::Pong),
-            without_events(link)
+            event_setting(link)
         );
         arrived?;
-        // An expiry would pass for a client's deletion.
-        ensure!(setting?.is_none(), "{SETTING} has lost E or x");
+        // An expiry would pass for a client's deletion, or the reverse.
+        ensure!(present? == setting, "{SETTING} has changed");
     }
-    ask(link, RelaySignal::Note(noter.take_note()).command(), PUBLISH_TIMEOUT).await?;
+    let notes = noter.take_notes(now_ms);
+    let lookups = notes.lookups.into_iter().map(|lookup| {
+        let first = request(["EVAL", LOOKUP_SCRIPT, "0"]).into_iter();
+        first.chain([lookup.prefix]).chain(lookup.keys).collect()
+    });
+    let requests = Vec::from_iter(lookups.chain(notes.signals.iter().map(RelaySignal::command)));
+    for reply in link.call(&requests, PUBLISH_TIMEOUT).await? {
+        if let Reply::Error(why) = reply {
+            bail!("{why}");
+        }
+    }
     Ok(())
 }

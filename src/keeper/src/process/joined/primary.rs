@@ -87,14 +87,14 @@ impl PrimaryConnection {
         RelayStopReason::Fault(format!("{}: its reply makes no sense", self.address))
     }
 
-    /// Returns one page of `SCAN` or `SSCAN`, and the next cursor unless it was the last page.
+    /// Returns one page of `SCAN`, `SSCAN` or the like, and the next cursor unless it was the last page.
     pub(super) async fn scan(
         &mut self,
-        command: &[&str],
+        command: &[Bytes],
         cursor: &Bytes,
         count: usize,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), RelayStopReason> {
-        let mut words = Vec::from_iter(command.iter().map(arg));
+        let mut words = command.to_vec();
         words.push(cursor.clone());
         words.extend(request(["COUNT", &count.to_string()]));
         match self.query(words, BULK_REPLY_TIMEOUT).await? {
@@ -117,4 +117,11 @@ pub(super) fn bulks(replies: &[Reply]) -> Vec<Bytes> {
         _ => None,
     };
     replies.iter().filter_map(bulk).collect()
+}
+
+/// Parses a `TIME` reply into Unix milliseconds.
+pub(super) fn milliseconds(reply: &Reply) -> Option<u64> {
+    let Reply::Array(parts) = reply else { return None };
+    let number = |place: usize| parts.get(place)?.as_text()?.parse::<u64>().ok();
+    Some(number(0)? * 1_000 + number(1)? / 1_000)
 }

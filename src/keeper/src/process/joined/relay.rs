@@ -12,8 +12,8 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, Instant};
 use cfgserver_relay::{
-    BIG_BYTES, BIG_ELEMENTS, Batch, CopyRequest, KeyDump, Relay, RelayExit, RelayLimits, RelayOrder, RelaySide,
-    RelaySignal,
+    BIG_BYTES, BIG_ELEMENTS, Batch, CopyRequest, ExpiryLookup, KeyDump, KeyExpiry, MEMBER_TYPES, MemberValue, Relay,
+    RelayExit, RelayLimits, RelayOrder, RelaySide, RelaySignal,
 };
 use cfgserver_state::keepers::RelayPair;
 use futures_util::FutureExt as _;
@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use super::super::Keeper;
 use super::RelayStopReason;
 use super::account::PairStats;
-use super::begin::{ClaimedSide, StartedRelay};
+use super::begin::{ClaimedSide, Script, StartedRelay};
 use super::keys::KeyScanner;
 use super::outdated::save;
 use super::primary::arg;
@@ -61,6 +61,8 @@ pub(super) struct RelaySession<'a> {
 pub(super) struct SharedRelay {
     pub(super) relay: Mutex<Relay>,
     pub(super) wakeup: Notify,
+    /// Signals that a big key may need a scan of its members.
+    pub(super) member_scan: Notify,
 }
 
 /// A request that is awaiting its reply.
@@ -69,7 +71,15 @@ struct InFlightScriptCall {
     limit_ms: DurationMs,
     /// How long the request may block the instance because of a big key.
     blocks_ms: DurationMs,
-    question: Option<u64>,
+    purpose: CallPurpose,
+}
+
+#[derive(Clone, Copy)]
+enum CallPurpose {
+    Batch,
+    /// The copy request with this number.
+    Copy(u64),
+    Lookup,
 }
 
 /// One side's connections and in-flight requests.
@@ -97,10 +107,10 @@ impl SideConnection {
         }
     }
 
-    fn send(&mut self, script: usize, arguments: Vec<Bytes>, sent: InFlightScriptCall) {
+    fn send(&mut self, script: Script, arguments: Vec<Bytes>, sent: InFlightScriptCall) {
         let first = [
             Bytes::from_static(b"EVALSHA"),
-            self.claimed.scripts[script].clone(),
+            self.claimed.scripts[script as usize].clone(),
             Bytes::from_static(b"1"),
             self.claimed.primary.mark_key.clone(),
         ];
@@ -122,9 +132,23 @@ impl SideConnection {
             at: now,
             limit_ms: REPLY_TIMEOUT_MS + limit_ms.unwrap_or(0),
             blocks_ms: limit_ms.filter(|ms| *ms > BIG_BATCH_MS).unwrap_or(0),
-            question: None,
+            purpose: CallPurpose::Batch,
         };
-        self.send(0, batch.arguments(deadline_ms), sent);
+        self.send(Script::Apply, batch.arguments(deadline_ms), sent);
+    }
+
+    fn look_up(&mut self, lookup: ExpiryLookup, now: Instant) {
+        let sent = InFlightScriptCall {
+            at: now,
+            limit_ms: REPLY_TIMEOUT_MS,
+            blocks_ms: 0,
+            purpose: CallPurpose::Lookup,
+        };
+        self.send(
+            Script::Lookup,
+            [lookup.prefix].into_iter().chain(lookup.keys).collect(),
+            sent,
+        );
     }
 
     fn ask(&mut self, question: CopyRequest, now: Instant) {
@@ -133,27 +157,34 @@ impl SideConnection {
             number,
             keys,
             includes_big: takes_big,
+            members,
         } = question;
         let (elements, limit_ms) = if takes_big {
             (0, BIG_REPLY_TIMEOUT_MS)
         } else {
             (BIG_ELEMENTS, 2 * REPLY_TIMEOUT_MS)
         };
-        let first = [
+        let mut arguments = vec![
             arg(format_args!("{relay:x}")),
             RelaySignal::Fence { relay, number }.text(),
-            arg(elements),
-            arg(BIG_BYTES),
-            arg(COPY_BYTES),
         ];
+        let script = if let Some((kind, names)) = members {
+            let types = MEMBER_TYPES.iter().filter(|(its, ..)| *its == kind);
+            arguments.push(arg(COPY_BYTES));
+            arguments.extend(keys.into_iter().chain(types.map(|(_, name, _)| arg(name))).chain(names));
+            Script::Members
+        } else {
+            arguments.extend([elements, BIG_BYTES, COPY_BYTES].map(arg).into_iter().chain(keys));
+            Script::Copy
+        };
         self.send(
-            1,
-            first.into_iter().chain(keys).collect(),
+            script,
+            arguments,
             InFlightScriptCall {
                 at: now,
                 limit_ms,
                 blocks_ms: if takes_big { limit_ms } else { 0 },
-                question: Some(number),
+                purpose: CallPurpose::Copy(number),
             },
         );
     }
@@ -164,19 +195,20 @@ impl SideConnection {
         let primary = &self.claimed.primary;
         let sent = self.sent.pop_front().ok_or_else(|| primary.unexpected_reply())?;
         (self.replied_at, self.blocked_ms) = (now, self.blocked_ms - sent.blocks_ms);
-        match (primary.check_reply(reply), sent.question) {
-            (Ok(Reply::Array(values)), Some(number)) => {
+        match (primary.check_reply(reply), sent.purpose) {
+            (Ok(Reply::Array(values)), CallPurpose::Copy(number)) => {
                 let values: Option<Vec<KeyDump>> = values.iter().map(value).collect();
                 return Ok(Some((number, values.ok_or_else(|| primary.unexpected_reply())?)));
             }
             // Paired with the moment of the reply: a queue on the way there must not move the deadline.
-            (Ok(Reply::Integer(shown_ms)), None) => {
+            (Ok(Reply::Integer(shown_ms)), CallPurpose::Batch) => {
                 self.claimed.time = (shown_ms.unsigned_abs() + now.since(sent.at).min(500) / 2, now)
             }
+            (Ok(Reply::Integer(_)), CallPurpose::Lookup) => {}
             (Ok(_), _) => return Err(primary.unexpected_reply()),
             // The batches behind a refused one find another mark.
-            (Err(_), None) if self.refusal.is_some() => {}
-            (Err(RelayStopReason::Fault(why)), None) => self.refusal = Some((why, now)),
+            (Err(_), CallPurpose::Batch) if self.refusal.is_some() => {}
+            (Err(RelayStopReason::Fault(why)), CallPurpose::Batch) => self.refusal = Some((why, now)),
             (Err(halt), _) => return Err(halt),
         }
         Ok(None)
@@ -209,10 +241,27 @@ fn value(reply: &Reply) -> Option<KeyDump> {
             dump: dump.clone(),
             expires_ms: at.unsigned_abs(),
         },
-        [_, Reply::Integer(elements), Reply::Integer(bytes)] => KeyDump::Big {
+        [Reply::Bulk(name), Reply::Integer(elements), Reply::Integer(bytes)] => KeyDump::Big {
             elements: elements.unsigned_abs(),
             bytes: bytes.unsigned_abs(),
+            kind: MEMBER_TYPES
+                .iter()
+                .find(|(_, its, _)| name == its)
+                .map(|(kind, ..)| *kind),
         },
+        [Reply::Array(members), Reply::Integer(at)] => {
+            let member = |reply| match value(reply)? {
+                KeyDump::Dump { dump, expires_ms } => Some(Some(MemberValue {
+                    value: dump,
+                    expiry: KeyExpiry(expires_ms),
+                })),
+                other => (other == KeyDump::Absent).then_some(None),
+            };
+            KeyDump::Members(
+                members.iter().map(member).collect::<Option<_>>()?,
+                KeyExpiry(at.unsigned_abs()),
+            )
+        }
         _ => return None,
     })
 }
@@ -252,6 +301,7 @@ impl RelaySession<'_> {
         let shared = SharedRelay {
             relay: Mutex::new(relay),
             wakeup: Notify::new(),
+            member_scan: Notify::new(),
         };
         let keys = KeyScanner {
             session: self,
@@ -273,6 +323,7 @@ impl RelaySession<'_> {
             biased;
             ended = pump.run() => ended,
             ended = keys.run() => ended,
+            ended = keys.scan_big_keys() => ended,
         }
     }
 }
@@ -349,6 +400,7 @@ impl RelayLoop<'_> {
                 RelayOrder::Apply(RelaySide::Decider, batch) => self.decider.apply(batch, now),
                 RelayOrder::Apply(RelaySide::Follower, batch) => self.follower.apply(batch, now),
                 RelayOrder::RequestCopies(question) => self.decider.ask(question, now),
+                RelayOrder::LookUp(lookup) => self.follower.look_up(lookup, now),
                 RelayOrder::Save(..) => {}
             }
         }
@@ -413,7 +465,13 @@ impl RelayLoop<'_> {
                 self.session.desired.borrow().sides[1 - self.place].clone(),
                 &self.session.keeper.config.tls,
             );
-            let opening = Box::pin(KeeperStream::open(&side, &self.follower.claimed.id, behind, tls));
+            let opening = Box::pin(KeeperStream::open(
+                &side,
+                RelaySide::Follower,
+                &self.follower.claimed.id,
+                behind,
+                tls,
+            ));
             self.backlog = Some(match opening.await {
                 Ok(feed) => feed,
                 Err(OpenStreamError::Gone) => {
@@ -439,6 +497,9 @@ impl RelayLoop<'_> {
         self.decider.check(now)?;
         self.follower.check(now)?;
         let (wanted, mut relay) = (wanted.borrow(), lock(&self.shared.relay));
+        if relay.unsettled_keys() > 0 {
+            self.shared.member_scan.notify_one();
+        }
         relay.set_handover(wanted.decider != self.place);
         let refusal = [&self.decider, &self.follower]
             .into_iter()

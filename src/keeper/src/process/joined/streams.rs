@@ -1,14 +1,14 @@
 //! Reads the replication streams of joined groups: from any keeper for a relay, and from the local
 //! history for notes and checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_io::tls::Tls;
 use cfgserver_model::Address;
 use cfgserver_model::resp::request;
 use cfgserver_redis::{CommandReader, InstanceTarget, Link, ResyncError, StreamCommand, StreamError, StreamLink};
-use cfgserver_relay::{StreamUnit, UnitAssembler};
+use cfgserver_relay::{RelaySide, StreamUnit, UnitAssembler};
 use cfgserver_state::keepers::PairSide;
 
 use super::super::kept::HostedGroup;
@@ -64,7 +64,13 @@ pub(super) enum OpenStreamError {
 impl KeeperStream {
     /// Tries each of the side's keepers for the stream with replication ID `id`, starting after
     /// offset `behind`.
-    pub(super) async fn open(side: &PairSide, id: &str, behind: u64, tls: &Tls) -> Result<Self, OpenStreamError> {
+    pub(super) async fn open(
+        side: &PairSide,
+        role: RelaySide,
+        id: &str,
+        behind: u64,
+        tls: &Tls,
+    ) -> Result<Self, OpenStreamError> {
         if side.keepers.is_empty() {
             return Err(OpenStreamError::Fault(format!("no keeper in {} is heard", side.region)));
         }
@@ -75,7 +81,11 @@ impl KeeperStream {
         let passwords = std::iter::once(&side.login.auth_pass).chain(other);
         let attempts = passwords.flat_map(|password| side.keepers.iter().map(move |keeper| (password, *keeper)));
         let attempts = Vec::from_iter(attempts);
+        let mut silent = BTreeSet::new();
         for (password, keeper) in attempts {
+            if silent.contains(&keeper) {
+                continue;
+            }
             let mut target = InstanceTarget::new(keeper, &side.login).with_tls(tls);
             target.connect_info.password = password.to_string();
             target.connect_info.renamed.clear();
@@ -94,7 +104,7 @@ impl KeeperStream {
                         keeper,
                         link,
                         commands: CommandSplitter::after(behind),
-                        units: UnitAssembler::default(),
+                        units: UnitAssembler::for_side(role),
                     });
                 }
                 Ok(Ok(_)) => "it has another history".to_owned(),
@@ -103,7 +113,10 @@ impl KeeperStream {
                     continue;
                 }
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => "no reply".to_owned(),
+                Err(_) => {
+                    silent.insert(keeper);
+                    "no reply".to_owned()
+                }
             };
             faults.entry(keeper).or_insert(Some(format!("keeper {keeper}: {why}")));
         }
@@ -154,6 +167,11 @@ impl<'a> LocalStream<'a> {
             next: byte + 1,
             commands: CommandSplitter::after(byte),
         })
+    }
+
+    /// Returns the offset up to which the stream has been consumed.
+    pub(super) fn offset(&self) -> u64 {
+        self.next - 1
     }
 
     /// Waits for the next bytes; `None` when the history has changed. Cancel safe.

@@ -95,6 +95,7 @@ fn records_and_requests_of_joined_pools_keep_their_bytes() {
         fill: Some((0, EPOCH + 1)),
         compare: EPOCH + 2,
         big: EPOCH + 3,
+        flush: 0,
     };
     let mut header = header();
     header.joins = std::sync::Arc::new(JoinedPoolsRecord {
