@@ -113,7 +113,7 @@ enum CliSubcommand {
     /// Show how far behind each region is, and move primaries from one to the other
     #[command(after_help = changes::REGION_HELP)]
     Region(Box<changes::RegionArgs>),
-    /// Show replication lag and conflicts of joined (active-active) pools (preview)
+    /// Show replication lag and conflicts of joined (active-active) pools
     #[command(after_help = tools::changes::JOINED_HELP)]
     Joined(Box<MutationArgs<tools::changes::JoinedOptions>>),
     /// Move a primary or slots of a Redis Cluster, replace a node, or bring a lost majority back

@@ -128,6 +128,16 @@ impl ServerRelease {
         self.product == Product::Valkey
     }
 
+    /// Whether the expiry of a hash's last field is replicated with a deletion of the key.
+    pub fn deletes_expired_hashes_explicitly(&self) -> bool {
+        self.product == Product::Valkey
+    }
+
+    /// Whether `HINCRBY` is replicated as its result once a field of the hash has a time to live.
+    pub fn replicates_increments_of_expiring_fields_as_values(&self) -> bool {
+        self.product == Product::Valkey && self.has_field_expiry()
+    }
+
     pub fn has_functions(&self) -> bool {
         self.is_at_least((7, 0), (0, 0))
     }

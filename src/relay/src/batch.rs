@@ -73,7 +73,7 @@ pub enum BatchStep {
     /// Like `Expire`, for a key that clients have written meanwhile: it is sent back as it is.
     SendBack(Bytes, u64),
     /// Handles a key that the other side has evicted at this stream offset. If it is in use here and
-    /// `may_return`, it is sent back. Otherwise it is deleted, unless it is a string and there is room.
+    /// `may_return`, it is sent back. Otherwise it is deleted, unless it is a string that is in use or has room.
     Evict { key: Bytes, basis: u64, may_return: bool },
     /// Does for fields of the hash with this key what the other steps do for keys.
     Fields(FieldStep, Bytes, Vec<Bytes>),

@@ -36,7 +36,9 @@ pub use batch::{
     MemberValue, PERMISSIONS_SCRIPT, RESTORE_MARK_SCRIPT, script_with_limits,
 };
 pub use mark::{BatchStamp, FillMode, MARK_PREFIX, RelayMark, UNSETTLED_SET_KEY, is_relay_key};
-pub use noter::{KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes, has_expired_events, with_key_events};
+pub use noter::{
+    FieldExpiryStyle, KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes, has_expired_events, with_key_events,
+};
 pub use relay::{BigKey, Conflict, Relay, RelayCounters, RelayExit, RelayLimits, RelayOrder, RelaySide};
 pub use row::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
 pub use signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};

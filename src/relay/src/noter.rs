@@ -6,7 +6,7 @@
 //! | which deletions were expiries or evictions | They look like a client's `DEL` or `HDEL`; only keyspace events distinguish them. |
 //! | the expiry times of keys with partial writes | An `INCR` that finds no key on the other side would create one that never expires. |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use cfgserver_model::writes::{CommandEffect, WriteCommand};
@@ -30,21 +30,38 @@ const EVENTS_MAX: usize = 1 << 20;
 pub enum KeyEvent {
     Expired,
     Evicted,
-    /// A client has deleted fields. An `HDEL` without this event is an expiry: the event of an
-    /// expiry does not say how many commands it causes.
+    /// A client has deleted fields. This and the next event can each stand for several `HDEL` commands.
     FieldsDeleted,
+    FieldsExpired,
 }
 
 impl KeyEvent {
-    pub const ALL: [Self; 3] = [Self::Expired, Self::Evicted, Self::FieldsDeleted];
+    pub const ALL: [Self; 4] = [Self::Expired, Self::Evicted, Self::FieldsDeleted, Self::FieldsExpired];
 
     pub fn channel(self) -> &'static str {
         match self {
             Self::Expired => "__keyevent@0__:expired",
             Self::Evicted => "__keyevent@0__:evicted",
             Self::FieldsDeleted => "__keyevent@0__:hdel",
+            Self::FieldsExpired => "__keyevent@0__:hexpired",
         }
     }
+
+    pub fn is_about_fields(self) -> bool {
+        matches!(self, Self::FieldsDeleted | Self::FieldsExpired)
+    }
+}
+
+/// How a primary replicates the expiry of hash fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FieldExpiryStyle {
+    /// Fields do not expire, or their events are disabled.
+    #[default]
+    None,
+    /// As `HDEL`.
+    Redis,
+    /// As `HDEL`, followed by the deletion of the key if that was its last field.
+    Valkey,
 }
 
 /// The letters of `notify-keyspace-events` that enable every [`KeyEvent`].
@@ -77,6 +94,14 @@ pub struct StreamNotes {
     pub signals: Vec<RelaySignal>,
 }
 
+/// An `HDEL`, with its end offset and that of a deletion of the key that belongs to it.
+#[derive(Debug)]
+struct FieldDeletion {
+    key: Bytes,
+    end: u64,
+    cleanup: Option<u64>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MarkState {
     Present,
@@ -92,14 +117,18 @@ pub struct StreamAnnotator {
     note: StreamNote,
     noted_ms: u64,
     has_writes: bool,
-    has_field_expiry: bool,
+    style: FieldExpiryStyle,
     /// The commands since the last note that need one: their end offsets and keys.
     deletions: Vec<(u64, Bytes)>,
-    field_deletions: Vec<(u64, Bytes)>,
+    field_deletions: Vec<FieldDeletion>,
     partial_writes: Vec<(u64, Bytes)>,
     /// Per key, the events not yet matched by a deletion in the stream.
     key_events: BTreeMap<Bytes, VecDeque<KeyEvent>>,
-    field_events: BTreeMap<Bytes, usize>,
+    field_events: BTreeMap<Bytes, VecDeque<KeyEvent>>,
+    /// The keys whose last field event in the previous note was an expiry, which may have more commands.
+    expiring: BTreeSet<Bytes>,
+    /// End offset of the previous write.
+    previous: u64,
     /// The last value of the mark, and what has become of it.
     mark: Option<(Bytes, MarkState)>,
     /// A relay looks up the follower's expiry times itself, and needs none for its own batches.
@@ -111,7 +140,7 @@ pub struct StreamAnnotator {
 impl StreamAnnotator {
     /// Creates an annotator that must be fed all commands and events after stream offset `from`.
     /// `mark` is the value of the mark at that offset or a little earlier.
-    pub fn new(from: u64, mark: Option<Bytes>, has_field_expiry: bool) -> Self {
+    pub fn new(from: u64, mark: Option<Bytes>, style: FieldExpiryStyle) -> Self {
         Self {
             note: StreamNote {
                 from,
@@ -119,7 +148,7 @@ impl StreamAnnotator {
                 ..StreamNote::default()
             },
             mark: mark.map(|text| (text, MarkState::Present)),
-            has_field_expiry,
+            style,
             ..Self::default()
         }
     }
@@ -143,7 +172,14 @@ impl StreamAnnotator {
             return self.mark = None;
         };
         let is_mark = key.starts_with(MARK_PREFIX.as_bytes());
+        let previous = std::mem::replace(&mut self.previous, end);
         if deleted_key(words).is_some() {
+            if let Some(last) = self.field_deletions.last_mut()
+                && (last.end, &last.key, self.style) == (previous, key, FieldExpiryStyle::Valkey)
+                && self.is_in_transaction
+            {
+                last.cleanup = Some(end);
+            }
             self.deletions.push((end, key.clone()));
             if let Some((_, state)) = self.mark.as_mut().filter(|_| is_mark) {
                 *state = MarkState::Deleted(end);
@@ -155,8 +191,13 @@ impl StreamAnnotator {
                 self.is_in_transaction,
             );
         } else if is("HDEL") || is("HGETDEL") {
-            self.field_deletions
-                .extend(self.has_field_expiry.then(|| (end, key.clone())));
+            if self.style != FieldExpiryStyle::None {
+                self.field_deletions.push(FieldDeletion {
+                    key: key.clone(),
+                    end,
+                    cleanup: None,
+                });
+            }
         } else if !self.is_follower && !self.is_in_batch && is_partial(words) {
             self.partial_writes.push((end, key.clone()));
         }
@@ -165,11 +206,12 @@ impl StreamAnnotator {
     /// Records a keyspace event. Returns `false` if too many events are pending.
     pub fn on_event(&mut self, event: KeyEvent, key: &[u8]) -> bool {
         let key = Bytes::copy_from_slice(key);
-        match event {
-            KeyEvent::FieldsDeleted if !self.has_field_expiry => {}
-            KeyEvent::FieldsDeleted => *self.field_events.entry(key).or_default() += 1,
-            _ => self.key_events.entry(key).or_default().push_back(event),
-        }
+        let events = if event.is_about_fields() {
+            &mut self.field_events
+        } else {
+            &mut self.key_events
+        };
+        events.entry(key).or_default().push_back(event);
         self.key_events.len() + self.field_events.len() <= EVENTS_MAX
     }
 
@@ -234,17 +276,39 @@ impl StreamAnnotator {
         }
     }
 
-    /// Events are matched with the last commands, because a client's command first expires what is due.
+    /// Matches each key's commands with its events in their order. If there are more commands, the
+    /// first expiry stands for the surplus.
     fn take_field_expiries(&mut self) -> Vec<u64> {
-        let mut expiries = Vec::new();
-        for (end, key) in self.field_deletions.drain(..).rev() {
-            match self.field_events.get_mut(&key) {
-                Some(1) => _ = self.field_events.remove(&key),
-                Some(count) => *count -= 1,
-                None => expiries.push(end),
-            }
+        let mut by_key = BTreeMap::<Bytes, Vec<FieldDeletion>>::new();
+        for deletion in self.field_deletions.drain(..) {
+            by_key.entry(deletion.key.clone()).or_default().push(deletion);
         }
-        expiries.reverse();
+        let (mut expiries, was_expiring) = (Vec::new(), std::mem::take(&mut self.expiring));
+        for (key, deletions) in by_key {
+            let mut events = self.field_events.remove(&key).unwrap_or_default();
+            let mut surplus = deletions.len().saturating_sub(events.len());
+            let mut continues = was_expiring.contains(&key) && !events.contains(&KeyEvent::FieldsExpired);
+            let mut is_expiry = false;
+            for deletion in deletions {
+                is_expiry = match continues && surplus > 0 {
+                    true => {
+                        surplus -= 1;
+                        true
+                    }
+                    false => events.pop_front() == Some(KeyEvent::FieldsExpired),
+                };
+                continues = is_expiry;
+                expiries.extend(
+                    [Some(deletion.end), deletion.cleanup]
+                        .into_iter()
+                        .flatten()
+                        .filter(|_| is_expiry),
+                );
+            }
+            self.expiring.extend(is_expiry.then(|| key.clone()));
+            self.field_events.extend((!events.is_empty()).then_some((key, events)));
+        }
+        expiries.sort_unstable();
         expiries
     }
 }
@@ -259,6 +323,31 @@ fn is_partial(words: &[Bytes]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns the numbers of the commands that are noted as expiries of fields.
+    fn field_expiries(style: FieldExpiryStyle, commands: &'static str, events: &[KeyEvent]) -> Vec<u64> {
+        let mut noter = StreamAnnotator::new(0, None, style);
+        for (command, end) in commands.split(", ").zip(1..) {
+            noter.on_command(&Vec::from_iter(command.split(' ').map(Bytes::from)), end, 0);
+        }
+        events.iter().for_each(|event| _ = noter.on_event(*event, b"h"));
+        noter.take_field_expiries()
+    }
+
+    #[test]
+    fn only_commands_that_an_event_accounts_for_are_expiries_of_fields() {
+        use FieldExpiryStyle::{Redis, Valkey};
+        use KeyEvent::{FieldsDeleted as Deleted, FieldsExpired as Expired};
+        let three = "HDEL h a, HDEL h b, HDEL h c";
+        assert_eq!(field_expiries(Redis, three, &[Expired]), [1, 2, 3]);
+        assert_eq!(field_expiries(Redis, three, &[Deleted]), [0; 0]);
+        assert_eq!(field_expiries(Redis, three, &[Deleted, Expired]), [2, 3]);
+        assert_eq!(field_expiries(Redis, three, &[Expired, Deleted]), [1, 2]);
+        assert_eq!(field_expiries(Redis, "HDEL h a", &[Expired, Deleted]), [1]);
+        let last_field = "MULTI, HDEL h a, UNLINK h, EXEC";
+        assert_eq!(field_expiries(Redis, last_field, &[Expired]), [2]);
+        assert_eq!(field_expiries(Valkey, last_field, &[Expired]), [2, 3]);
+    }
 
     #[test]
     fn only_missing_events_are_added() {

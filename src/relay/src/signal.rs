@@ -44,7 +44,8 @@ pub enum RelaySignal {
     Note(StreamNote),
     /// Precedes a note: the end offsets of the deletions that were evictions, in ascending order.
     Evictions(Vec<u64>),
-    /// Precedes a note: the end offsets of the `HDEL` commands that were expiries.
+    /// Precedes a note: the end offsets of the `HDEL` commands that were expiries, and of the
+    /// deletions of hashes that they have emptied.
     FieldExpiries(Vec<u64>),
     /// Precedes a note: the end offsets of partial writes, each with the expiry time of its key.
     WriteTimes(Vec<(u64, KeyExpiry)>),

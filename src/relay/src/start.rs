@@ -77,6 +77,13 @@ pub(super) fn shared_until(ids: &ReplicationIds, id: &str, offset: u64) -> Optio
     }
 }
 
+impl RelayMark {
+    /// Whether the other side, which has these ids, knows the history that this mark counts in.
+    pub fn refers_to(&self, ids: &ReplicationIds) -> bool {
+        shared_until(ids, &self.id, self.applied).is_some()
+    }
+}
+
 /// Where forwarding of one side's writes can resume.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ResumePoint {

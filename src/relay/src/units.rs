@@ -212,6 +212,9 @@ impl UnitAssembler {
                 let (from, to) = range(ends.first(), ends.last());
                 self.resolve(from, to, |item, end| match item {
                     _ if ends.binary_search(&end).is_err() => {}
+                    StreamItem::AmbiguousDeletion(key, _) if matches!(signal, RelaySignal::FieldExpiries(_)) => {
+                        *item = StreamItem::FieldExpiry(std::mem::take(key), Vec::new());
+                    }
                     StreamItem::AmbiguousDeletion(key, _) => *item = StreamItem::Eviction(std::mem::take(key)),
                     StreamItem::AmbiguousFieldDeletion(write, _) => {
                         *item = StreamItem::FieldExpiry(write.args[1].clone(), write.args[2..].to_vec());
@@ -284,21 +287,15 @@ impl UnitAssembler {
 /// Gives the items of a unit their final form, once no more notes are expected.
 fn finish(items: &mut Vec<StreamItem>) {
     let is_mark = |key: &Bytes| key.starts_with(MARK_PREFIX.as_bytes());
-    let mut expired_hash = None;
     items.retain_mut(|item| {
-        let after_field_expiry = expired_hash.take();
         match item {
             StreamItem::AmbiguousFieldDeletion(write, _) => *item = StreamItem::Write(write.clone()),
-            StreamItem::FieldExpiry(key, _) => expired_hash = Some(key.clone()),
+            StreamItem::FieldExpiry(_, fields) => return !fields.is_empty(),
             StreamItem::Eviction(key) if is_mark(key) => return false,
             StreamItem::Expiry(key) | StreamItem::AmbiguousDeletion(key, _) if is_mark(key) => {
                 *item = StreamItem::Emptied
             }
             StreamItem::Write(write) if is_mark(&write.touches[0].key) => *item = StreamItem::Emptied,
-            // Valkey deletes a hash explicitly when its last field expires.
-            StreamItem::Write(write) if write.is_deletion() && write.touches.len() == 1 => {
-                return after_field_expiry.as_ref() != Some(&write.args[1]);
-            }
             _ => {}
         }
         true

@@ -83,15 +83,20 @@ impl Judge {
         let ledgers = run.clients.ledgers.iter();
         let mut ledgers = Vec::from_iter(ledgers.map(|ledger| ledger.lock().unwrap()));
         let (mut acknowledged, mut unknown) = (0, 0);
+        let mut online = BTreeMap::new();
         for ledger in &mut ledgers {
             let done = std::mem::take(&mut **ledger);
+            online.extend(done.online.into_iter().filter(|_| !excuses.may_lose_increments));
             (acknowledged, unknown) = (acknowledged + done.acknowledged, unknown + done.unknown);
         }
         let mut found = Err(String::new());
+        if excuses.is_flushed {
+            self.sum.0 = 0;
+        }
         let least = self.sum.0 + if excuses.may_lose_increments { 0 } else { acknowledged };
         ledgers.first()?;
         within(EQUAL, || {
-            found = joined::equal_sum(&run.fleet);
+            found = joined::equal_sum(&run.fleet, &online);
             found.as_ref().ok().filter(|sum| **sum >= least).map(drop)
         });
         let sum = match found {

@@ -1,12 +1,13 @@
 //! Joined pools: a pool in each region, and behind each proxy a client that writes to the same keys.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_test_support::client::{Client, Value};
-use cfgserver_test_support::contents::{conflicting_write, contents, differences};
+use cfgserver_test_support::contents::{Contents, conflicting_write, contents, differences};
 
 use super::fleet::Fleet;
 use super::fleet_file::quoted;
@@ -27,6 +28,13 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const PACE_MS: u64 = 20;
 /// Enough counters to have some on each server.
 const COUNTERS: u64 = 8;
+/// A rate limiter whose first hit sets the time. Its windows often end while a hit is on its way.
+const HIT: &str =
+    "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('PEXPIRE', KEYS[1], 150) end return n";
+/// Rebuilds a list with two equal elements.
+const REBUILD: &str = "redis.call('DEL', KEYS[1]) return redis.call('RPUSH', KEYS[1], ARGV[1], ARGV[1])";
+/// How many users of the presence set each client has.
+const USERS: u64 = 5;
 
 /// Empty in a run without joined pools.
 #[derive(Default)]
@@ -82,9 +90,39 @@ impl Joined {
     }
 }
 
-/// The sum of the counters if both regions have the same; else what differs.
-pub(crate) fn equal_sum(fleet: &Fleet) -> Result<u64, String> {
-    let mut sum = 0;
+/// Checks what the applications promise their users. `online` has the users whose last write is known to have held.
+fn check_applications(keys: &Contents, online: &BTreeMap<String, bool>) -> Result<(), String> {
+    if let Some((key, line)) = keys
+        .iter()
+        .find(|(key, line)| key.starts_with("limit:") && line.contains("until -1"))
+    {
+        return Err(format!("the window of {key} never ends: {line}"));
+    }
+    let words = |key: &str| {
+        keys.get(key)
+            .and_then(|line| line.split_once(": "))
+            .map(|(_, words)| Vec::from_iter(words.split(' ')))
+    };
+    // Both regions can find it missing, and then each adds its pair.
+    if let Some(list) = words("top").filter(|list| list.chunks(2).any(|pair| pair.len() < 2 || pair[0] != pair[1])) {
+        return Err(format!("the rebuilt list is {list:?}"));
+    }
+    let members = words("online").unwrap_or_default();
+    match online
+        .iter()
+        .find(|(user, is_online)| members.contains(&user.as_str()) != **is_online)
+    {
+        Some((user, is_online)) => Err(format!(
+            "{user} has {}, and online are {members:?}",
+            if *is_online { "come" } else { "left" }
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The sum of the counters if both regions have the same and the applications are right; else what is wrong.
+pub(crate) fn equal_sum(fleet: &Fleet, online: &BTreeMap<String, bool>) -> Result<u64, String> {
+    let (mut sum, mut all) = (0, Contents::new());
     for server in 0..SERVERS.len() {
         let read = |pool: usize| {
             let name = group(pool, server);
@@ -104,8 +142,9 @@ pub(crate) fn equal_sum(fleet: &Fleet) -> Result<u64, String> {
         sum += counters
             .filter_map(|(_, line)| line.rsplit(' ').next()?.parse::<u64>().ok())
             .sum::<u64>();
+        all.extend(east);
     }
-    Ok(sum)
+    check_applications(&all, online).map(|()| sum)
 }
 
 /// What the clients have done since it was last taken.
@@ -114,6 +153,8 @@ pub(crate) struct Increments {
     pub(crate) acknowledged: u64,
     /// A proxy replies with an error also if the instance has carried the command out.
     pub(crate) unknown: u64,
+    /// Whether each user of the presence set is online, if the last write had an effect.
+    pub(crate) online: BTreeMap<String, bool>,
 }
 
 /// A client writes while it holds the lock: whoever holds both has quiet pools.
@@ -127,8 +168,22 @@ pub(crate) fn write(proxy: Ipv4Addr, ledger: &Ledger, stop: &Stop) {
         let mut increments = ledger.lock().unwrap();
         client = client.or_else(|| Client::reach((proxy, PROXY_PORT).into(), PATIENCE).ok());
         let Some(open) = &mut client else { continue };
+        let (user, is_online) = (
+            format!("{:x}{}", proxy.to_bits() % 4_096, number % USERS),
+            number % 3 > 0,
+        );
         let reply = open
             .try_call(&Vec::from_iter(conflicting_write(number).split(' ')))
+            .and_then(|_| open.try_call(&["EVAL", HIT, "1", &format!("limit:{}", number % 2)]))
+            .and_then(|_| open.try_call(&["EVAL", REBUILD, "1", "top", &number.to_string()]))
+            .and_then(|_| {
+                increments.online.remove(&user);
+                let reply = open.try_call(&[if is_online { "SADD" } else { "SREM" }, "online", &user])?;
+                increments
+                    .online
+                    .extend((reply == Value::Integer(1)).then_some((user, is_online)));
+                Ok(reply)
+            })
             .and_then(|_| open.try_call(&["INCR", &format!("sum:{}", number % COUNTERS * 7_919)]));
         match reply {
             Ok(Value::Integer(_)) => increments.acknowledged += 1,

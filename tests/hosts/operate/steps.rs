@@ -56,6 +56,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Step> {
 pub(crate) const OF_JOINED_POOLS: &[Step] = &[
     planned("joined-decider", 1, joined::change_decider),
     planned("joined-compare", 1, joined::compare),
+    planned("joined-flush-both", 1, joined::flush_both),
     accident("joined-kill", 1, joined::kill_primary),
     accident("joined-flush", 1, joined::flush),
 ];

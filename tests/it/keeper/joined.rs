@@ -2,6 +2,8 @@
 
 mod applications;
 mod bad_input;
+mod caches;
+mod libraries;
 mod regions;
 mod restarts;
 mod writers;
@@ -31,7 +33,25 @@ macro_rules! with_releases {
             #[test]
             $(#[$attribute])*
             fn a_full_region_takes_deletions() {
-                super::on($server, super::applications::free_a_full_region);
+                super::on($server, super::caches::free_a_full_region);
+            }
+
+            #[test]
+            $(#[$attribute])*
+            fn a_full_cache_keeps_what_is_in_use_and_survives_the_eviction_of_its_mark() {
+                super::on($server, super::caches::evict);
+            }
+
+            #[test]
+            $(#[$attribute])*
+            fn rate_limits_presence_and_field_ttls_are_right_before_and_after_a_partition() {
+                super::on($server, super::applications::limit_and_track_users);
+            }
+
+            #[test]
+            #[ignore = "scripts/test --all"]
+            fn limits_and_django_work_through_a_partition_and_a_failover() {
+                super::on($server, super::libraries::limits_and_django);
             }
         }
     )*};
@@ -205,10 +225,11 @@ fn the_plan_names_what_cannot_be_joined() {
         "servers of the same names",
     );
     refuses(&regions, &joined.replace("\"carts-nj\"]", "\"carts-sh\"]"), "carts-sh");
-    let preview = "a preview and can lose acknowledged writes. Do not use them for caches, rate limits or presence";
-    regions.expect(&["plan", &regions.save(&joined)], 2, preview);
-    let (_, separate) = regions.run(&["plan", &regions.save(&regions.file(false))]);
-    assert!(!separate.contains("preview"), "{separate}");
+    let events = joined.replace(
+        "[pools.carts-bj]",
+        "[defaults.redis]\nnotify-keyspace-events = \"Ex\"\n[pools.carts-bj]",
+    );
+    regions.expect(&["plan", &regions.save(&events)], 2, "Otherwise evicted keys");
     regions.call(BJ, &["SET", "k", "bj"]);
     regions.call(NJ, &["SET", "k", "nj"]);
     refuses(&regions, &joined, "both pools have keys");
@@ -230,7 +251,7 @@ fn the_plan_names_what_cannot_be_joined() {
     regions.expect(&["apply", &regions.save(&joined), "--fill", "carts-bj", "--yes"], 0, "");
     regions.wait_equal();
     assert_eq!(regions.get(BJ, "k"), "nj");
-    regions.expect(&["plan", &regions.save(&joined)], 0, preview);
+    regions.expect(&["plan", &regions.save(&joined)], 0, "");
     regions.expect(&["export", "--format", "toml"], 0, "[joined.carts]");
     regions.expect(&["history"], 0, "joined pool carts");
 
@@ -254,4 +275,12 @@ fn the_plan_names_what_cannot_be_joined() {
             .1
             .contains("no keeper runs in nj")
     });
+    // It has not reported yet when `apply` begins.
+    regions.keepers[NJ].restart();
+    let file = regions.save(&joined);
+    regions.expect(
+        &["apply", &file, "--fill", "carts-nj", "--allow-revert", "--yes"],
+        0,
+        "",
+    );
 }

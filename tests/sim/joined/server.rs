@@ -107,6 +107,7 @@ impl Server {
         {
             self.effects
                 .push(vec!["HDEL".into(), key.clone(), item.slice_ref(name_of(&item))]);
+            self.events.push((KeyEvent::FieldsExpired, key.clone()));
         }
         if entry.items.is_empty() {
             self.data.remove(key);

@@ -1,6 +1,8 @@
 //! Two primaries, their noters, the link and the relays. The seed decides who takes the next step, and what fails.
 
-use cfgserver_relay::{DesiredRoles, FillMode, ObservedSide, RelayLimits, RelaySignal, StartPlan, StreamAnnotator};
+use cfgserver_relay::{
+    DesiredRoles, FieldExpiryStyle, FillMode, ObservedSide, RelayLimits, RelaySignal, StartPlan, StreamAnnotator,
+};
 use cfgserver_state::keepers::ReplicationIds;
 use cfgserver_test_support::chance::Chance;
 
@@ -270,7 +272,10 @@ impl World {
         let server = &mut self.servers[at];
         server.events.clear();
         let mark = server.mark().map(|mark| mark.text());
-        self.noters[at] = Some((StreamAnnotator::new(server.head(), mark, true), server.stream.len()));
+        self.noters[at] = Some((
+            StreamAnnotator::new(server.head(), mark, FieldExpiryStyle::Redis),
+            server.stream.len(),
+        ));
     }
 
     fn take_notes(&mut self) {

@@ -15,13 +15,15 @@ use cfgserver_io::{complain, output};
 use cfgserver_model::text::{count, format_loss};
 use cfgserver_model::{HostPort, LossCount, Timestamp, WriteLoss};
 use cfgserver_redis::request;
-use cfgserver_relay::JoinedStatus;
+use cfgserver_relay::{JoinedRow, JoinedStatus};
 use cfgserver_state::keepers::SupersededWrites;
 use clap::Args;
 use keys::{keys, lines, without_expired};
 use serde_json::Value;
 
 const JOINED_TIMEOUT: Duration = Duration::from_secs(1);
+const JOINED_WARNING: &str = "do not replay what a failover has lost into a joined pool: writes that had reached the other \
+                              region are back already, and counters would double";
 
 pub const HELP: &str = "\
 Examples:
@@ -57,7 +59,13 @@ pub fn run(options: &LostOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
             Ok(reports) => reports,
             Err(refusal) => return Ok(nodes.report_refusal(&refusal)),
         };
-        let outdated = outdated(nodes, options.group.as_deref()).await;
+        let joined = joined_pools(nodes).await;
+        if !joined.is_empty() && !reports.is_empty() && !options.json {
+            complain!("cfgserver: {JOINED_WARNING}");
+        }
+        let outdated = joined.into_iter().flat_map(|row| row.report.lost);
+        let outdated =
+            Vec::from_iter(outdated.filter(|lost| options.group.as_ref().is_none_or(|group| lost.group == *group)));
         match (options.json, options.commands, outdated.last()) {
             (_, true, Some(last)) if reports.is_empty() => {
                 complain!("cfgserver: {}", outdated_line(last));
@@ -71,14 +79,12 @@ pub fn run(options: &LostOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     })
 }
 
-/// Returns the writes to joined pools that lost a conflict to newer ones. Empty if there is no
-/// leader or the user lacks permission.
-async fn outdated(nodes: &ClusterClient, group: Option<&str>) -> Vec<SupersededWrites> {
-    let status = tokio::time::timeout(JOINED_TIMEOUT, nodes.query_document::<JoinedStatus>(&["CFG", "JOINED"])).await;
-    let Ok(Ok(Ok(status))) = status else { return Vec::new() };
-    let all = status.joined.into_iter().flat_map(|row| row.report.lost);
-    all.filter(|lost| group.is_none_or(|group| lost.group == group))
-        .collect()
+/// Returns the status of joined pools. Empty if there is no leader or the user lacks permission.
+async fn joined_pools(nodes: &ClusterClient) -> Vec<JoinedRow> {
+    match tokio::time::timeout(JOINED_TIMEOUT, nodes.query_document::<JoinedStatus>(&["CFG", "JOINED"])).await {
+        Ok(Ok(Ok(status))) => status.joined,
+        _ => Vec::new(),
+    }
 }
 
 fn outdated_line(lost: &SupersededWrites) -> String {

@@ -459,6 +459,20 @@ fn warnings(
         &|its| its.info.release.reports_past_times_as_expiry(),
         "Valkey reports EXPIRE with a time in the past as an expiry, so the other region restores the key. Delete with DEL.",
     );
+    warn(
+        &|its| its.info.release.replicates_increments_of_expiring_fields_as_values(),
+        "in a hash with field TTLs, Valkey replicates the result of HINCRBY, so the regions' increments do not add up.",
+    );
+    let limit = |its: &JoinedInstance| {
+        Some(its.info.memory.limit)
+            .filter(|limit| *limit > 0)
+            .unwrap_or(u64::MAX)
+    };
+    let largest = seen.iter().flatten().map(|(_, its)| limit(its)).max().unwrap_or(0);
+    warn(
+        &|its| its.info.memory.evicts && limit(its) < largest / 10 * 9,
+        "maxmemory is lower than elsewhere. A DEL of a key that only this region has evicted does not reach the other one.",
+    );
     let has_others = |its: &JoinedInstance| keys_per_database(&its.text).into_keys().any(|database| database != 0);
     warn(&has_others, "keys in other databases than 0 are not passed on.");
     let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());

@@ -257,6 +257,7 @@ impl Relay {
         let has_room = self.unsettled.unfilled() < QUESTIONS_MAX * self.limits.keys_per_request;
         // Earlier writes of the follower make keys on the decider that the follower may have lost.
         let has_earlier = self.began_at.is_some_and(|began_at| self.echoed >= began_at);
+        let has_room = has_room && self.to_follower.has_room(self.limits.window_bytes);
         self.filling() != FillMode::No && !self.is_scanned && has_earlier && self.may_ask() && has_room
     }
 

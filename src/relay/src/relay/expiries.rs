@@ -13,7 +13,7 @@ use crate::touched::WriteOverlap;
 
 /// Each eviction earns one credit, up to this many. Sending a key back costs [`RETURN_COST`] and
 /// evicts another key, so the exchange dies down even if the keys in use do not fit one side.
-pub(super) const RETURN_CREDITS_MAX: i64 = 20_000;
+pub(super) const RETURN_CREDITS_MAX: i64 = 10_000;
 const RETURN_COST: i64 = 2;
 
 /// Position of an expiry in the decider's stream, relative to the follower's in-flight writes.
@@ -140,6 +140,17 @@ impl Relay {
             self.unsettle(key);
             self.unsettled.requeue(key);
         }
+    }
+
+    /// Makes the follower send these keys to the decider as they are.
+    pub fn send_back(&mut self, keys: &[Bytes]) {
+        for key in keys {
+            self.to_follower.push(BatchStep::SendBack(key.clone(), self.handled));
+            // An earlier batch may name the byte that was handled last.
+            self.expect_return(key, self.handled + 1);
+        }
+        // The decider's stream must pass that byte before the keys can be copied.
+        self.to_decider.sent_ms = 0;
     }
 
     /// Forwards an expiry that was left to a pending copy, because a client of the follower has

@@ -89,10 +89,10 @@ impl Relay {
         if self.now_ms.abs_diff(self.asked_members_ms) < COPY_REQUEST_INTERVAL_MS {
             return;
         }
+        self.asked_members_ms = self.now_ms;
         while self.may_ask()
             && let Some((key, kind, names)) = self.unsettled.ask_members(count)
         {
-            self.asked_members_ms = self.now_ms;
             self.put_question(vec![key], false, Some((kind, names)));
         }
     }

@@ -142,19 +142,22 @@ impl UnsettledKeys {
     }
 
     /// Returns the big keys that are being copied by members.
-    fn big_repairs(&mut self) -> impl Iterator<Item = (&Bytes, MemberType, &mut MemberRepair)> {
-        let is_big = |key: &Bytes| self.stages.get(key) == Some(&CopyStage::Big);
-        let repairs = self.repairs.iter_mut().filter(move |(_, repair)| repair.kind.is_some());
-        repairs.filter_map(move |(key, repair)| Some((key, repair.kind.filter(|_| is_big(key))?, repair)))
+    fn big_repairs(&self) -> impl Iterator<Item = (&Bytes, MemberType, &MemberRepair)> {
+        let keys = self.big.keys().filter(|key| self.stage(key) == Some(CopyStage::Big));
+        keys.filter_map(|key| {
+            let repair = self.repairs.get(key)?;
+            Some((key, repair.kind?, repair))
+        })
     }
 
     /// Returns the next key to scan. They take turns, because one may need scans for ever.
     pub(super) fn begin_scan(&mut self) -> Option<(Bytes, MemberType)> {
-        let last = self.last_scanned.clone();
         let due = self.big_repairs().filter(|(.., repair)| repair.needs_scan);
-        let (key, kind, repair) = due.min_by_key(|(key, ..)| **key <= last)?;
+        let (key, kind) = due
+            .min_by_key(|(key, ..)| **key <= self.last_scanned)
+            .map(|(key, kind, _)| (key.clone(), kind))?;
+        let repair = self.repairs.get_mut(&key)?;
         (repair.needs_scan, repair.is_scanning) = (false, true);
-        let key = key.clone();
         self.last_scanned = key.clone();
         Some((key, kind))
     }
@@ -180,15 +183,14 @@ impl UnsettledKeys {
 
     /// Returns up to `count` members of a big key for the next request.
     pub(super) fn ask_members(&mut self, count: usize) -> Option<(Bytes, MemberType, Vec<Bytes>)> {
-        if self.big.is_empty() {
-            return None;
-        }
-        let (key, kind, repair) = self
+        let due = self
             .big_repairs()
-            .find(|(.., repair)| repair.is_due && !repair.is_requested)?;
+            .find(|(.., repair)| repair.is_due && !repair.is_requested);
+        let (key, kind) = due.map(|(key, kind, _)| (key.clone(), kind))?;
+        let repair = self.repairs.get_mut(&key)?;
         let names = BTreeSet::from_iter(repair.members.drain(..count.min(repair.members.len())));
         (repair.is_requested, repair.is_due) = (true, !repair.members.is_empty());
-        Some((key.clone(), kind, names.into_iter().collect()))
+        Some((key, kind, names.into_iter().collect()))
     }
 
     /// Ends a request for members at offset `end`. If there is a list of those `left`, another
@@ -347,7 +349,7 @@ impl UnsettledKeys {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.waiting.is_empty() || !self.ordered.is_empty() || self.repairs.values().any(|repair| repair.is_due)
+        !self.waiting.is_empty() || !self.ordered.is_empty() || self.big_repairs().any(|(.., repair)| repair.is_due)
     }
 
     pub(super) fn big_count(&self) -> usize {

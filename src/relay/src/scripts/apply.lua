@@ -35,8 +35,9 @@ end
 
 local decides = string.find(ARGV[2], ' decides ', 1, true)
 
+-- Lua cannot represent times above 2^53.
 local function whole(number)
-  return string.format('%d', number)
+  return string.format('%d', math.min(number, 2 ^ 53))
 end
 
 local function counted(word)
@@ -92,15 +93,17 @@ local function memory_share()
   return share
 end
 
--- The other region must not lack a key that is used here: its clients' DEL of a missing key is not replicated, and their partial
--- writes would build another value. A string is written as a whole, and stays while this instance has room for it.
+-- Both regions should have the same keys: a client's DEL of a missing key is not replicated, and its partial writes would build
+-- another value. So a key that is used here is sent back, and a cold one goes. Only a string, which is written as a whole, may stay
+-- in one region: while it is in use there, or there is room for it.
 local function evict(key, basis, may_return)
   local kind = call('TYPE', key).ok
   if kind == 'none' then return end
-  if may_return and is_in_use(key) then
+  local is_used = is_in_use(key)
+  if is_used and may_return then
     signal('k')
     if decides then signal('x' .. key) else give_back(key, basis) end
-  elseif kind ~= 'string' or memory_share() > 0.9 then
+  elseif kind ~= 'string' or not is_used and memory_share() > 0.9 then
     if not decides then signal('w' .. counted(key) .. counted(whole(math.max(call('PEXPIRETIME', key), 0)))) end
     call('UNLINK', key)
   end
@@ -222,7 +225,8 @@ for step = 1, #steps do
   elseif way == 'removal' then
     run_removal(form, at, last)
   elseif way == 'evict' or way == 'drop' then
-    evict(key, ARGV[last], way == 'evict')
+    -- A command that it needs may be disabled.
+    if not try(evict, key, ARGV[last], way == 'evict') then signal('x' .. key) end
   elseif way == 'give back' or way == 'expire' and call('PEXPIRETIME', key) > 0 then
     give_back(key, ARGV[last])
   elseif way == 'probe' or way == 'expire' then

@@ -14,7 +14,7 @@ for at = 6, #ARGV do
     if elements_max > 0 and (elements > elements_max or bytes > bytes_max) then
       value = { kind, elements, bytes }
     else
-      value = { call('DUMP', key), math.max(call('PEXPIRETIME', key), 0) }
+      value = { call('DUMP', key), math.min(math.max(call('PEXPIRETIME', key), 0), 2 ^ 53) }
       room = room - bytes
     end
   end

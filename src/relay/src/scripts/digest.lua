@@ -52,7 +52,7 @@ local digests = {}
 for at = 3, #ARGV do
   local key = ARGV[at]
   local kind = call('TYPE', key).ok
-  local time = string.format(' %.0f ', call('PEXPIRETIME', key))
+  local time = string.format(' %.0f ', math.min(call('PEXPIRETIME', key), 2 ^ 53))
   local value = kind ~= 'none' and content(key, kind)
   local prefix = type(value) == 'number' and '#' or ''
   digests[at - 2] = value and string.sub(value == OPAQUE and '?' .. sha(kind .. time) or prefix .. sha(kind .. time .. value), 1, 16) or ''

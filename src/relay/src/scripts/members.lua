@@ -21,7 +21,7 @@ if call('TYPE', key).ok == kind then
     room = room - #(value or '')
     if room <= 0 then break end
   end
-  reply = { { members, math.max(call('PEXPIRETIME', key), 0) } }
+  reply = { { members, math.min(math.max(call('PEXPIRETIME', key), 0), 2 ^ 53) } }
 end
 call('PUBLISH', 'cfgserver:joined', ARGV[2])
 return reply

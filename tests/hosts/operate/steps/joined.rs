@@ -26,6 +26,16 @@ pub(super) fn compare(run: &mut Run) {
     }
 }
 
+/// Only as the one step of its round, so that no failover brings keys back, and the outcome is known.
+pub(super) fn flush_both(run: &mut Run) {
+    if !run.is_alone() {
+        return;
+    }
+    run.say(format!("{NAME} is flushed"));
+    run.insist(&["joined", NAME, "--flush", "--yes"]);
+    (run.books.is_flushed, run.books.may_lose_increments) = (true, true);
+}
+
 fn some_primary(run: &mut Run, what: &str) -> Option<std::net::SocketAddr> {
     let name = group(run.chance.index(POOLS.len()), run.chance.index(SERVERS.len()));
     let primary = run.fleet.published(&name)?;

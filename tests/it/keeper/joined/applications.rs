@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cfgserver_test_support::{FAILOVER, Lab, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, Value, wait_until};
 
 use super::regions::{BJ, NJ, Regions};
 
@@ -68,26 +68,97 @@ fn transactions_members_and_capped_streams_are_right_after_a_partition() {
     regions.expect(&["joined", "carts", "--compare"], 0, "1 key skipped");
 }
 
-pub(super) fn free_a_full_region(lab: &Lab, server: &Path) {
-    let regions = Regions::joined(lab, server, 1);
-    for key in ["one", "other"] {
-        regions.call(BJ, &["SETRANGE", key, "900000", "end"]);
+/// A fixed window: the first hit sets the time.
+const HIT: &str =
+    "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end return n";
+/// Above the size that is copied in one piece.
+const USERS: usize = 12_000;
+
+pub(super) fn limit_and_track_users(lab: &Lab, server: &Path) {
+    let mut regions = Regions::joined(lab, server, 1);
+    let script =
+        "for user = 1, ARGV[1] do redis.call('ZADD', 'online', 100, user) redis.call('SADD', 'known', user) end";
+    regions.call(BJ, &["EVAL", script, "0", &USERS.to_string()]);
+    regions.wait_equal();
+
+    // Windows this short often end while a hit is on its way. Each region has its own users online.
+    std::thread::scope(|scope| {
+        for side in [BJ, NJ] {
+            let mut client = regions.primary(side).client().unwrap();
+            scope.spawn(move || {
+                for hit in 0..1_500 {
+                    let user = (1 + side + 2 * (hit % 50)).to_string();
+                    client.call(&["EVAL", HIT, "1", &format!("limit:{}", hit % 5), "7"]);
+                    match hit % 7 {
+                        0 => client.call(&["ZREM", "online", &user]),
+                        _ => client.call(&["ZADD", "online", "200", &user]),
+                    };
+                    std::thread::sleep(Duration::from_micros(500));
+                }
+            });
+        }
+    });
+    regions.wait_equal();
+    assert_eq!(read(&regions, "KEYS limit:*"), "", "no window stays open");
+    let conflicts = regions.row()["conflicts"].to_string();
+    assert!(
+        !conflicts.contains("ZADD") && !conflicts.contains("ZREM"),
+        "{conflicts}"
+    );
+
+    regions.call(NJ, &["HSET", "for ever", "field", "1"]);
+    regions.call(NJ, &["PEXPIREAT", "for ever", &i64::MAX.to_string()]);
+    regions.call(NJ, &["HSET", "for ever", "field", "2"]);
+    wait_until("a time beyond Lua's numbers crosses", FAILOVER, || {
+        regions.call(BJ, &["HGET", "for ever", "field"]).text() == "2"
+    });
+    regions.call(NJ, &["DEL", "for ever"]);
+
+    let has_field_ttls = !regions
+        .primary(BJ)
+        .call(&["HTTL", "room", "FIELDS", "1", "user"])
+        .is_error();
+    let rooms = [(BJ, "room:bj"), (NJ, "room:nj")]
+        .into_iter()
+        .filter(|_| has_field_ttls);
+    for (side, room) in rooms.clone() {
+        atomically(
+            &regions,
+            side,
+            &format!("HSET {room} stays 1 leaves 1, HEXPIRE {room} 6 FIELDS 2 stays leaves"),
+        );
     }
     regions.wait_equal();
-    let limit = |percent: u64| {
-        let used: u64 = regions.primary(NJ).info("used_memory").parse().unwrap();
-        regions.call(NJ, &["CONFIG", "SET", "maxmemory", &(used * percent / 100).to_string()]);
-        assert!(regions.primary(NJ).call(&["SET", "refused", "1"]).is_error());
-    };
-    let wait_deleted = |key: &str| {
-        regions.call(BJ, &["DEL", key]);
-        wait_until("the deletion crosses", FAILOVER, || regions.get(NJ, key).is_empty());
-    };
-    // The deletion waits behind a last write.
-    limit(97);
-    regions.call(BJ, &["SET", "last", "1"]);
-    wait_deleted("one");
-    assert_eq!(regions.get(NJ, "last"), "1");
-    limit(10);
-    wait_deleted("other");
+    regions.cut();
+    for (side, room) in rooms.clone() {
+        regions.call(side, &["HEXPIRE", room, "600", "FIELDS", "1", "stays"]);
+    }
+    for (side, key) in [(BJ, "limit:bj"), (NJ, "limit:nj")] {
+        (0..51).for_each(|_| _ = regions.call(side, &["EVAL", HIT, "1", key, "1000"]));
+        wait_until("the window has ended", FAILOVER, || regions.get(side, key).is_empty());
+        regions.call(1 - side, &["EVAL", HIT, "1", key, "600000"]);
+    }
+    atomically(
+        &regions,
+        NJ,
+        "ZADD online 150 5000 300 5001, SREM known 1, SADD known 0",
+    );
+    atomically(
+        &regions,
+        BJ,
+        "ZREMRANGEBYSCORE online 150 150, ZADD online 150 5002, ZREMRANGEBYRANK online 0 0, SREM known 2",
+    );
+    for (side, room) in rooms.clone() {
+        wait_until("the fields expire where nobody has extended them", FAILOVER, || {
+            regions.call(1 - side, &["HGETALL", room]).items().is_empty()
+        });
+    }
+    regions.mend();
+    regions.wait_equal();
+
+    assert_eq!(read(&regions, "MGET limit:bj limit:nj"), "1 1");
+    assert_eq!(read(&regions, "ZMSCORE online 5000 5001 5002"), "150 300 150");
+    assert_eq!(regions.call(NJ, &["SCARD", "known"]), Value::Integer(USERS as i64 - 1));
+    rooms.for_each(|(_, room)| assert_eq!(read(&regions, &format!("HKEYS {room}")), "stays"));
+    assert_eq!(regions.row()["held"], 0);
 }

@@ -84,15 +84,15 @@ fn long_commands_big_values_and_long_transactions_cross() {
 
 fn with_a_big_key_that_differs(lab: &Lab) -> Regions {
     let mut regions = joined(lab);
-    let fields = number_from_environment("CFGSERVER_HASH_FIELDS", 10_001);
-    let script = "for number = ARGV[1], math.min(ARGV[1] + 9999, ARGV[2]) do redis.call('HSET', 'feed', number, 0) end";
-    for first in (1..=fields).step_by(10_000) {
-        regions.call(BJ, &["EVAL", script, "0", &first.to_string(), &fields.to_string()]);
+    let elements = number_from_environment("CFGSERVER_LIST_ELEMENTS", 10_001);
+    let script = "for number = ARGV[1], math.min(ARGV[1] + 9999, ARGV[2]) do redis.call('RPUSH', 'feed', number) end";
+    for first in (1..=elements).step_by(10_000) {
+        regions.call(BJ, &["EVAL", script, "0", &first.to_string(), &elements.to_string()]);
     }
     regions.wait_running();
     regions.cut();
-    regions.call(BJ, &["HSETNX", "feed", "first", "bj"]);
-    regions.call(NJ, &["HSETNX", "feed", "first", "nj"]);
+    regions.call(BJ, &["LPUSH", "feed", "bj"]);
+    regions.call(NJ, &["LPUSH", "feed", "nj"]);
     regions.mend();
     wait_until("it is named", FAILOVER, || {
         regions.run(&["joined", "carts"]).1.contains("feed") && regions.row()["held"] == 1
@@ -117,7 +117,7 @@ fn orders_that_are_given_while_no_keeper_has_the_pair_are_carried_out_once() {
     });
     assert_eq!(regions.row()["defects"], 1);
     wait_until("the big key is copied", FAILOVER, || {
-        regions.call(NJ, &["HGET", "feed", "first"]).text() == "bj"
+        regions.call(NJ, &["LINDEX", "feed", "0"]).text() == "nj"
     });
 }
 
@@ -128,7 +128,7 @@ fn a_big_key_that_differs_is_named_and_copied_on_request() {
     regions.expect(&["joined", "carts", "--compare"], 2, "some keys not settled");
     let writers = Writers::start(&regions, &[BJ, NJ]);
     regions.expect(&["joined", "carts", "--big", "--yes"], 0, "");
-    assert_eq!(regions.call(NJ, &["HGET", "feed", "first"]).text(), "bj");
+    assert_eq!(regions.call(NJ, &["LINDEX", "feed", "0"]).text(), "nj");
     writers.stop();
     regions.wait_equal();
 }

@@ -85,3 +85,23 @@ fn a_keeper_saves_at_sigterm_and_its_relay_resumes_during_a_password_rotation() 
     keeper.restart();
     regions.wait_running();
 }
+
+#[test]
+fn a_primary_that_restarts_empty_keeps_what_it_acknowledges_before_it_is_filled() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.call(BJ, &["MSET", "setting", "old", "visits", "1000", "untouched", "old"]);
+    regions.wait_equal();
+    regions.cut();
+    regions.instances[NJ][0].kill();
+    regions.instances[NJ][0].restart_empty();
+    regions.call(NJ, &["SET", "setting", "new"]);
+    regions.call(NJ, &["HSET", "cart", "book", "1"]);
+    regions.call(NJ, &["INCR", "visits"]);
+    regions.mend();
+    assert_eq!(regions.wait_equal(), 4);
+    assert_eq!(
+        ["setting", "visits", "untouched"].map(|key| regions.get(BJ, key)),
+        ["new", "1000", "old"]
+    );
+}

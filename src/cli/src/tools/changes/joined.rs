@@ -174,7 +174,7 @@ async fn flush(
     say_document(options.json, &status.joined, || match is_done {
         true => format!("Flushed {one} and {other}.\n"),
         false => format!(
-            "Not all servers of {name} were flushed. That needs a running relay for each, in a keeper of 0.5.0 or later.\n"
+            "Not all servers of {name} were flushed. That needs a running relay for each, in a keeper of 0.5.0 or later, and FLUSHDB on both primaries.\n"
         ),
     })?;
     Ok(if is_done { EXIT_OK } else { EXIT_PENDING })

@@ -22,6 +22,8 @@ use super::streams::{KeeperStream, OpenStreamError};
 /// may be restarting.
 const GONE_MS: DurationMs = 15_000;
 const NAMES_AT_ONCE: usize = 10_000;
+const MAY_FLUSH_SCRIPT: &str =
+    "local is_known, may = pcall(redis.acl_check_cmd, 'FLUSHDB') return is_known and may and 1 or 0";
 
 /// How long a side that evicts keys may lack its mark before it is filled. Its keeper restores an
 /// evicted mark.
@@ -65,6 +67,8 @@ pub(super) struct StartedRelay {
     pub(super) sides: [ClaimedSide; 2],
     /// The follower's unsettled keys.
     pub(super) unsettled_keys: Vec<Bytes>,
+    /// Whether the follower has restarted without data, so that all its keys are new writes.
+    pub(super) has_only_new_keys: bool,
 }
 
 /// The state of a side as observed when claiming it.
@@ -72,6 +76,7 @@ struct ClaimResult {
     found: ObservedSide,
     info: InstanceInfo,
     has_mark: bool,
+    has_started_empty: bool,
 }
 
 /// Claims both sides of the pair, plans where to resume, opens both streams and writes the first
@@ -87,6 +92,23 @@ pub(super) async fn start_relay(
     }
     let ((mut one, scripts), (mut other, other_scripts)) =
         tokio::try_join!(prepare(keeper, pair, 0), prepare(keeper, pair, 1))?;
+    let mut wish = DesiredRoles {
+        epoch: pair.epoch,
+        decider: pair.decider,
+        fill: pair.fill,
+        flush: pair.flush,
+    };
+    for primary in [&mut one, &mut other] {
+        if wish.flush > 0
+            && primary
+                .query(request(["EVAL", MAY_FLUSH_SCRIPT, "0"]), REPLY_TIMEOUT)
+                .await?
+                != Reply::Integer(1)
+        {
+            warn!(target: "cfgserver::keeper", joined = pair.joined, primary = %primary.address, "not flushed: FLUSHDB is disabled");
+            wish.flush = 0;
+        }
+    }
     let number = random::bytes()
         .map(u64::from_le_bytes)
         .map_err(|error| RelayStopReason::Fault(error.to_string()))?;
@@ -115,7 +137,7 @@ pub(super) async fn start_relay(
         Some(_) => {}
         None => gaps.mark = None,
     }
-    let (start, [feed, other_feed]) = open_streams(keeper, pair, &mut seen, number, gaps).await?;
+    let (start, [feed, other_feed]) = open_streams(keeper, pair, wish, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
     let names = match start.marks[follower].filling {
         FillMode::No if seen[follower].found.has_unsettled_keys => names(&mut primaries[follower]).await?,
@@ -151,6 +173,15 @@ pub(super) async fn start_relay(
             warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay runs, and copies all keys")
         }
     }
+    let ClaimResult {
+        found,
+        has_mark,
+        has_started_empty,
+        ..
+    } = &seen[follower];
+    let has_lost_history = |mark: &RelayMark| mark.epoch == start.marks[decider].epoch && !mark.refers_to(&found.ids);
+    let has_only_new_keys =
+        *has_started_empty && !has_mark && seen[decider].found.mark.as_ref().is_some_and(has_lost_history);
     let claimed = |side: usize, primary, feed, scripts| ClaimedSide {
         primary,
         feed,
@@ -169,6 +200,7 @@ pub(super) async fn start_relay(
         start,
         sides,
         unsettled_keys: names,
+        has_only_new_keys,
     })
 }
 
@@ -256,6 +288,7 @@ async fn look(
         found,
         info: facts,
         has_mark,
+        has_started_empty: String::from_utf8_lossy(info).contains("\nrdb_last_load_keys_loaded:0\r"),
     })
 }
 
@@ -264,16 +297,11 @@ async fn look(
 async fn open_streams(
     keeper: &Keeper,
     pair: &RelayPair,
+    wish: DesiredRoles,
     seen: &mut [ClaimResult; 2],
     number: u64,
     gaps: &mut HistoryGaps,
 ) -> Result<(StartPlan, [KeeperStream; 2]), RelayStopReason> {
-    let wish = DesiredRoles {
-        epoch: pair.epoch,
-        decider: pair.decider,
-        fill: pair.fill,
-        flush: pair.flush,
-    };
     loop {
         let found = seen.each_ref().map(|seen| seen.found.clone());
         let start =

@@ -55,6 +55,8 @@ pub(super) struct KeyScanner<'a> {
     pub(super) decider_index: usize,
     /// Whether the follower had keys when the relay started.
     pub(super) has_own_keys: bool,
+    /// Whether clients have written all of those since it restarted without data.
+    pub(super) has_only_new_keys: bool,
 }
 
 /// Connections to the decider and to the follower.
@@ -152,6 +154,9 @@ impl KeyScanner<'_> {
         self.until(Relay::wants_keys).await;
         let (mut both, began_at) = (self.connect().await?, self.session.keeper.clock.now());
         let (is_saving, mut listed) = (lock(&self.shared.relay).filling() == FillMode::Saving, 0);
+        if self.has_own_keys && self.has_only_new_keys {
+            self.keep_new_keys(&mut both).await?;
+        }
         for side in 0..1 + usize::from(self.has_own_keys) {
             let mut cursor = Some(arg(FIRST_CURSOR));
             while let Some(from) = cursor {
@@ -172,6 +177,42 @@ impl KeyScanner<'_> {
         let big_left_out = lock(&self.shared.relay).big_count();
         let (pair, ms) = (self.session.pair, self.session.keeper.clock.now().since(began_at));
         info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = listed, big_left_out, ms, "all keys are copied");
+        Ok(())
+    }
+
+    /// Sends the follower's new writes to the decider before the initial sync would overwrite them:
+    /// keys that the decider lacks, and strings. A counter or a collection that the decider has was
+    /// begun again from nothing, and is only saved.
+    async fn keep_new_keys(&self, both: &mut PrimaryPair) -> Result<(), RelayStopReason> {
+        let mut cursor = Some(arg(FIRST_CURSOR));
+        while let Some(from) = cursor {
+            let (keys, next) = both[1].scan(&[arg("SCAN")], &from, HURRIED_KEYS).await?;
+            let mut new = by_digests(both, &keys, |[own, other]| own.is_empty() && !other.is_empty()).await?;
+            let is_replaced = |[own, other]: [&Bytes; 2]| own != other && !own.is_empty() && !other.starts_with(OPAQUE);
+            let replaced = by_digests(both, &keys, is_replaced).await?;
+            let starts = Vec::from_iter(
+                replaced
+                    .iter()
+                    .map(|key| vec![arg("GETRANGE"), key.clone(), arg(0), arg(20)]),
+            );
+            let replies = both[1].link.call(&starts, BULK_REPLY_TIMEOUT).await;
+            let is_whole_value = |reply: &Reply| match reply {
+                Reply::Bulk(start) => String::from_utf8_lossy(start).parse::<f64>().is_err(),
+                _ => false,
+            };
+            let replies = replies.map_err(RelayStopReason::of(both[1].address))?;
+            new.extend(
+                replaced
+                    .into_iter()
+                    .zip(replies)
+                    .filter(|(_, reply)| is_whole_value(reply))
+                    .map(|(key, _)| key),
+            );
+            self.until(Relay::wants_keys).await;
+            lock(&self.shared.relay).send_back(&new);
+            self.shared.wakeup.notify_one();
+            cursor = next;
+        }
         Ok(())
     }
 

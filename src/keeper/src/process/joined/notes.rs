@@ -15,8 +15,8 @@ use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_redis::{InstanceTarget, Link, PubSubEvent, Subscription};
 use cfgserver_relay::{
-    KeyEvent, LOOKUP_SCRIPT, MARK_PREFIX, RESTORE_MARK_SCRIPT, RelaySignal, SIGNAL_CHANNEL, StreamAnnotator,
-    has_expired_events, with_key_events,
+    FieldExpiryStyle, KeyEvent, LOOKUP_SCRIPT, MARK_PREFIX, RESTORE_MARK_SCRIPT, RelaySignal, SIGNAL_CHANNEL,
+    StreamAnnotator, has_expired_events, with_key_events,
 };
 use cfgserver_state::keepers::KeeperGroupConfig;
 use tracing::warn;
@@ -157,10 +157,14 @@ async fn note(
     let (id, byte, release) = stream_head(&mut link).await?;
     let mut feed = LocalStream::after(kept, &id, byte).context("the keeper has another history")?;
     let setting = enable_events(&mut link, group.has_managed_events).await?;
-    let has_field_events = release.has_field_expiry() && setting.contains(['h', 'A']);
+    let style = match release.has_field_expiry() && setting.contains(['h', 'A']) {
+        true if release.deletes_expired_hashes_explicitly() => FieldExpiryStyle::Valkey,
+        true => FieldExpiryStyle::Redis,
+        false => FieldExpiryStyle::None,
+    };
     let mut events = Subscription::new(Link::connect_for_data(target, REPLY_TIMEOUT).await?);
     for event in KeyEvent::ALL {
-        if event != KeyEvent::FieldsDeleted || has_field_events {
+        if !event.is_about_fields() || style != FieldExpiryStyle::None {
             events.change("SUBSCRIBE", event.channel());
         }
     }
@@ -220,7 +224,7 @@ async fn note(
                 feed.consume(&parts.context("the keeper has another history")?, |command| match &mut noter {
                     Some(noter) if command.database == Some(0) => noter.on_command(&command.args, command.end, now_ms),
                     Some(_) => {}
-                    None => noter = is_beginning(&command.args).then(|| StreamAnnotator::new(command.end, mark.take(), has_field_events)),
+                    None => noter = is_beginning(&command.args).then(|| StreamAnnotator::new(command.end, mark.take(), style)),
                 })?;
             }
             pushed = events.next(), if noter.is_some() => noter.as_mut().map_or(Ok(()), |noter| take_event(noter, &pushed?))?,

@@ -287,6 +287,7 @@ impl RelaySession<'_> {
             start,
             mut sides,
             unsettled_keys: names,
+            has_only_new_keys,
         } = begun;
         let (clock, place) = (self.keeper.clock, start.decider);
         sides.swap(0, place);
@@ -308,6 +309,7 @@ impl RelaySession<'_> {
             shared: &shared,
             decider_index: place,
             has_own_keys: !follower.claimed.was_empty,
+            has_only_new_keys,
         };
         let pump = RelayLoop {
             session: self,

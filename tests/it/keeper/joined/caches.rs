@@ -1,0 +1,114 @@
+//! Joined pools whose instances are full.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cfgserver_test_support::{FAILOVER, Lab, Value, now, wait_until};
+
+use super::regions::{BJ, NJ, Regions};
+
+pub(super) fn free_a_full_region(lab: &Lab, server: &Path) {
+    let regions = Regions::joined(lab, server, 1);
+    for key in ["one", "other"] {
+        regions.call(BJ, &["SETRANGE", key, "900000", "end"]);
+    }
+    regions.wait_equal();
+    let limit = |percent: u64| {
+        let used: u64 = regions.primary(NJ).info("used_memory").parse().unwrap();
+        regions.call(NJ, &["CONFIG", "SET", "maxmemory", &(used * percent / 100).to_string()]);
+        assert!(regions.primary(NJ).call(&["SET", "refused", "1"]).is_error());
+    };
+    let wait_deleted = |key: &str| {
+        regions.call(BJ, &["DEL", key]);
+        wait_until("the deletion crosses", FAILOVER, || regions.get(NJ, key).is_empty());
+    };
+    // The deletion waits behind a last write.
+    limit(97);
+    regions.call(BJ, &["SET", "last", "1"]);
+    wait_deleted("one");
+    assert_eq!(regions.get(NJ, "last"), "1");
+    limit(10);
+    wait_deleted("other");
+}
+
+/// Writes entries that nobody reads, about 400 a second, until `is_done`.
+fn churn(regions: &Regions, side: usize, prefix: &str, mut is_done: impl FnMut() -> bool) -> usize {
+    let (began, value, mut written) = (now(), "x".repeat(2_000), 0);
+    let mut client = regions.primary(side).client().unwrap();
+    while !is_done() {
+        assert!(now() - began < 2 * FAILOVER, "{prefix}");
+        for _ in 0..20 {
+            written += 1;
+            client.call(&["SET", &format!("{prefix}{written}"), &value, "EX", "3600"]);
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    written
+}
+
+/// nj has room for about 1,000 entries, and bj for all.
+pub(super) fn evict(lab: &Lab, server: &Path) {
+    let mut regions = Regions::joined(lab, server, 1);
+    regions.call(BJ, &["HSET", "page", "title", "read in bj only", "body", "text"]);
+    regions.call(BJ, &["SET", "old", "nobody reads it"]);
+    regions.wait_equal();
+    let number = |regions: &Regions, name| regions.primary(NJ).info(name).parse::<u64>().unwrap();
+    let limit = (number(&regions, "used_memory") + 3_000_000).to_string();
+    let cache = [
+        "maxmemory",
+        &limit,
+        "maxmemory-policy",
+        "allkeys-lru",
+        "maxmemory-samples",
+        "10",
+        "repl-backlog-size",
+        "256kb",
+    ];
+    regions.call(NJ, &[&["CONFIG", "SET"][..], &cache].concat());
+
+    let written = churn(&regions, NJ, "cold:", || {
+        regions.call(BJ, &["HGET", "page", "title"]);
+        number(&regions, "evicted_keys") > 1_500
+    });
+    regions.wait_running();
+    wait_until("bj has all entries", FAILOVER, || {
+        regions.call(BJ, &["KEYS", "cold:*"]).items().len() == written
+    });
+    assert_eq!(regions.call(BJ, &["HLEN", "page"]), Value::Integer(2));
+    assert_eq!(regions.get(BJ, "old"), "nobody reads it");
+
+    regions.cut();
+    regions.call(BJ, &["INCR", "during the partition"]);
+    let restores = |regions: &Regions| {
+        regions
+            .primary(NJ)
+            .call(&["INFO", "commandstats"])
+            .text()
+            .contains("cmdstat_setnx")
+    };
+    churn(&regions, NJ, "cut:", || restores(&regions));
+    regions.mend();
+    assert_eq!(regions.get(NJ, "during the partition"), "1");
+    let logs = regions
+        .keepers
+        .each_ref()
+        .map(|keeper| std::fs::read_to_string(keeper.folder.join("log")).unwrap());
+    assert_eq!(
+        logs.concat().matches("copies all keys").count(),
+        1,
+        "only the first sync"
+    );
+    wait_until("nj stops evicting what bj sends back", FAILOVER, || {
+        let (code, text) = regions.run(&["joined", "carts", "--compare"]);
+        code == 0 && text.contains("keys skipped, the others equal")
+    });
+
+    regions.expect(&["joined", "carts", "--flush"], 64, "--yes");
+    regions.expect(&["joined", "carts", "--flush", "--yes"], 0, "Flushed");
+    assert_eq!(regions.wait_equal(), 0);
+    regions.call(NJ, &["SET", "after the flush", "1"]);
+    regions.keepers[NJ].kill();
+    regions.keepers[NJ].restart();
+    regions.wait_running();
+    assert_eq!(regions.wait_equal(), 1, "it is flushed once");
+}
