@@ -75,6 +75,8 @@ pub(super) struct KeyWrites {
     /// A write to the value.
     pub(super) value: u64,
     pub(super) time: u64,
+    /// A write that gives the key an expiry time, with or without a value.
+    pub(super) timed: u64,
     pub(super) deleted: u64,
     /// An expiry or an eviction.
     pub(super) expired: u64,
@@ -291,6 +293,9 @@ impl WriteIndex {
             writes.add(touch, end);
             // Within one unit the last write counts.
             writes.deleted = if is_deletion { end } else { 0 };
+            if write.sets_expiry && !matches!(touch.part, KeyPart::Member(..)) {
+                writes.timed = end;
+            }
             if write.reach != WriteDependency::Own {
                 writes.linked = end;
             }

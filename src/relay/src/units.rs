@@ -230,7 +230,12 @@ impl UnitAssembler {
                         && let Ok(at) = times.binary_search_by_key(&end, |(end, _)| *end)
                     {
                         let is_linked = linked.get(&write.args[1]).is_some_and(|last| *last > end);
-                        *expiry = Some(if is_linked { KeyExpiry::NEVER } else { times[at].1 });
+                        *expiry = match times[at].1 {
+                            KeyExpiry::NEVER => Some(KeyExpiry::NEVER),
+                            // It may be the time of a later value. A missing key is copied instead.
+                            _ if is_linked => (!write.touches[0].counts()).then_some(KeyExpiry::NEVER),
+                            time => Some(time),
+                        };
                     }
                 });
                 self.linked = linked;

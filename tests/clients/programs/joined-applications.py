@@ -3,6 +3,7 @@
 Usage: joined-applications.py PORT. Evaluates each line of standard input, and prints the result as JSON.
 """
 
+import collections
 import json
 import sys
 import threading
@@ -31,7 +32,7 @@ PAUSE_S = 1 / 7
 
 cache: RedisCache
 limiters: list[limits.strategies.RateLimiter]
-counts = {"allowed": 0, "refused": 0}
+counts: collections.Counter[str] = collections.Counter()
 is_stopped = threading.Event()
 
 
@@ -75,12 +76,13 @@ def browse() -> None:
             time.sleep(PAUSE_S / USERS)
             for number, limiter in enumerate(limiters):
                 try:
-                    counts["allowed" if limiter.hit(GENEROUS, str(number), str(user)) else "refused"] += 1
+                    counts["allowed" if limiter.hit(GENEROUS, str(number), str(user)) else type(limiter).__name__] += 1
                 except redis.RedisError:
                     break
 
 
 def stop() -> dict[str, int]:
+    """Returns the number of allowed hits, and of refused ones by limiter."""
     is_stopped.set()
     browser.join()
     return counts

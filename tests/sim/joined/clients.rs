@@ -73,7 +73,9 @@ impl World {
                 vec![format!("{} {id}", if kind == 2 { "INCRBY sum" } else { "RPUSH log" })]
             }
             4 => return self.extend_session(at),
-            5 | 6 => return self.hit_limit(at),
+            5 => return self.hit_limit(at),
+            6 if self.setup.keys == 1 => return self.hit_sliding_limit(at),
+            6 => return self.hit_limit(at),
             7 => return self.heartbeat(at),
             _ if self.chance.permille(150) => vec![self.any_command(id), self.any_command(id)],
             _ => vec![self.any_command(id)],
@@ -133,6 +135,25 @@ impl World {
         if is_reset {
             commands = vec!["DEL limit".to_owned()];
         }
+        commands.iter().for_each(|command| _ = server.run(&words(command)));
+        server.commit();
+        self.tell(at, || format!("client: {commands:?}"));
+    }
+
+    /// A rate limiter with a sliding window: a counter lives for two windows, the second under another name.
+    fn hit_sliding_limit(&mut self, at: usize) {
+        let (id, window_ms) = (self.ledger.serial, self.setup.window_ms);
+        let server = self.server(at);
+        let commands = match server.get(&"limit:new".into()).map(|entry| entry.expires) {
+            None => vec![format!("SET limit:new {id} PXAT {}", server.now + 2 * window_ms)],
+            Some(Some(at)) if at < server.now + window_ms => {
+                vec![
+                    "RENAME limit:new limit:old".to_owned(),
+                    format!("SET limit:new {id} PXAT {}", at + window_ms),
+                ]
+            }
+            Some(_) => vec![format!("INCRBY limit:new {id}")],
+        };
         commands.iter().for_each(|command| _ = server.run(&words(command)));
         server.commit();
         self.tell(at, || format!("client: {commands:?}"));
@@ -221,7 +242,11 @@ impl World {
         if !ledger.may_lose_all && !server.data.contains_key(&b"first"[..]) {
             return Err("a side without data was copied from".to_owned());
         }
-        if let Some(limit) = server.data.get(&b"limit"[..]).filter(|_| !ledger.was_flushed) {
+        if let Some(limit) = server
+            .data
+            .iter()
+            .find(|(key, _)| key.starts_with(b"limit") && !ledger.was_flushed)
+        {
             return Err(format!("a rate limit has outlived its window: {limit:?}"));
         }
         if ledger.is_unordered {

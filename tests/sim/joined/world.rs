@@ -76,7 +76,7 @@ impl Setup {
             commands,
             keys: 1 + chance.index(3),
             items_max: *chance.pick(&[3, usize::MAX, usize::MAX]),
-            window_ms: *chance.pick(&[10, 60, 400, 2_000]),
+            window_ms: *chance.pick(&[10, 60, 400, 1_200]),
             // The first five are more frequent.
             faults: faults
                 .into_iter()

@@ -1,6 +1,6 @@
 //! In-flight writes: writes of the follower that have not yet reappeared in the decider's stream.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -73,6 +73,8 @@ pub(super) struct InFlightQueue {
     expired: KeyFilter,
     linked: KeyFilter,
     removals: BTreeMap<InlineName, Removals>,
+    /// Linked keys that were given an expiry time.
+    timed: BTreeSet<InlineName>,
 }
 
 impl OutgoingItem {
@@ -178,7 +180,14 @@ impl InFlightQueue {
                 match item {
                     OutgoingItem::Write(write, _) => {
                         write.keys().for_each(|key| self.written.add(key));
-                        linked.extend(write.keys().filter(|_| write.reach != WriteDependency::Own).cloned());
+                        for key in write.keys().filter(|_| write.reach != WriteDependency::Own) {
+                            self.linked.add(key);
+                            linked.push(key.clone());
+                        }
+                        let key = &write.touches[0].key;
+                        if write.sets_expiry && self.linked.has(key) && self.timed.len() < REMOVALS_MAX {
+                            self.timed.insert(InlineName::from_slice(key));
+                        }
                     }
                     OutgoingItem::Expiry(key, _) => self.expired.add(key),
                     OutgoingItem::Unnoted(key) | OutgoingItem::Eviction(key) => self.written.add(key),
@@ -186,7 +195,6 @@ impl InFlightQueue {
                 }
             }
         }
-        linked.iter().for_each(|key| self.linked.add(key));
         (self.bytes, self.touched) = (0, WriteIndex::default());
         linked
     }
@@ -223,6 +231,11 @@ impl InFlightQueue {
             any: recent.any.max(spilled.any),
             timed_out: recent.timed_out.max(spilled.timed_out),
         }
+    }
+
+    /// Whether `key` is known to have had an expiry time since offset `echoed`.
+    pub(super) fn had_time(&self, key: &[u8], echoed: u64) -> bool {
+        self.touched.get(key, echoed).is_some_and(|writes| writes.timed > 0) || self.timed.contains(key)
     }
 
     /// Whether another key may be derived from `key` in or after the unit that ends at offset `end`.
@@ -263,7 +276,14 @@ impl InFlightQueue {
         }
         self.touched.sweep(echoed);
         if self.is_spilled() && self.spilled_to <= echoed {
-            (self.spilled_to, self.written, self.expired, self.linked, self.removals) = Default::default();
+            (
+                self.spilled_to,
+                self.written,
+                self.expired,
+                self.linked,
+                self.removals,
+                self.timed,
+            ) = Default::default();
         }
     }
 }

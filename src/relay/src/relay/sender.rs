@@ -216,13 +216,26 @@ impl Relay {
         rest
     }
 
-    /// Whether a write increments a counter that has since expired on the follower. The decider may
-    /// have begun the next window of a rate limit.
-    fn is_expired_count(&self, write: &WriteCommand, end: u64) -> bool {
-        let touch = &write.touches[0];
-        touch.counts()
-            && self.flights.removals(&touch.key, end).timed_out > end
-            && !self.flights.is_linked_from(&touch.key, end)
+    /// Whether a write increments a counter whose window has ended: it has since expired on the
+    /// follower, or both sides have replaced it. The decider may be counting the next window.
+    fn is_outdated_count(&self, write: &WriteCommand, context: WriteContext) -> bool {
+        let (WriteContext { end, seen, held_ms }, key) = (context, &write.touches[0].key);
+        if !write.touches[0].counts() {
+            return false;
+        }
+        let is_linked = self.flights.is_linked_from(key, end);
+        let is_replaced_there = held_ms
+            .zip(self.rivals.get(key, seen))
+            .is_some_and(|(at_ms, rivals)| self.is_younger(rivals.replaced, seen, at_ms));
+        let is_replaced_here = || {
+            is_linked
+                || self
+                    .flights
+                    .touched
+                    .get(key, end)
+                    .is_some_and(|writes| writes.replaced > end)
+        };
+        self.flights.removals(key, end).timed_out > end && !is_linked || is_replaced_there && is_replaced_here()
     }
 
     fn send_flight(&mut self, flight: &InFlightUnit) {
@@ -231,8 +244,8 @@ impl Relay {
             let (held_ms, seen) = (self.held_since_ms(flight, item), flight.seen);
             match item {
                 OutgoingItem::Write(write, WriteOrigin::FormerDecider) if self.has_kept(flight, write) => {}
-                // The probe that follows finds a key that lives on the decider.
-                OutgoingItem::Write(write, _) if self.is_expired_count(write, end) => {
+                // The probe or the conflict that follows settles the key.
+                OutgoingItem::Write(write, _) if self.is_outdated_count(write, WriteContext { end, seen, held_ms }) => {
                     self.forbid_replay(&write.args[1], end)
                 }
                 OutgoingItem::Write(write, origin) => {
@@ -298,7 +311,7 @@ impl Relay {
             let rivals = relay.rivals.get(key, seen);
             rivals.is_some_and(|rivals| relay.is_younger(last(rivals), seen, at_ms))
         };
-        if write.is("RENAME") && has_younger(self, &write.args[2], &|rivals| rivals.replaced) {
+        if write.is("RENAME") && has_younger(self, &write.args[2], &|rivals| rivals.value) {
             self.without(write, end, |_, _| true);
             return self.send_write(&WriteCommand::deletion(write.args[1].clone()), context);
         }
@@ -341,15 +354,19 @@ impl Relay {
     fn inherited_expiry(&self, write: &WriteCommand, end: u64) -> KeyExpiry {
         let (key, counts) = (&write.args[1], write.touches[0].counts());
         let removals = self.flights.removals(key, end);
-        let had_time = || {
-            self.flights
-                .touched
-                .get(key, self.echoed)
-                .is_some_and(|writes| writes.time > self.echoed)
-        };
-        match self.times.after(key, end) {
+        let had_time = || self.flights.had_time(key, self.echoed);
+        let time = self.times.after(key, end);
+        match time {
             // The other key would get a time that this one did not have then.
-            _ if self.flights.is_linked_from(key, end) => KeyExpiry::NEVER,
+            _ if self.flights.is_linked_from(key, end) => {
+                let expires =
+                    had_time() || removals.timed_out > end || time.is_some_and(|time| time != KeyExpiry::NEVER);
+                if counts && expires {
+                    KeyExpiry::MISSING
+                } else {
+                    KeyExpiry::NEVER
+                }
+            }
             // A deletion that follows may lose against a newer write, and a counter would stay for ever.
             _ if removals.timed_out > end || counts && removals.any > end => KeyExpiry::MISSING,
             Some(time) => time,

@@ -98,7 +98,7 @@ pub(super) fn limits_and_django(lab: &Lab, server: &Path) {
     for app in &mut apps {
         let counts = app.run("stop()");
         assert!(
-            counts["refused"] == 0 && counts["allowed"].as_u64() > Some(500),
+            counts.as_object().unwrap().len() == 1 && counts["allowed"].as_u64() > Some(500),
             "{counts}"
         );
     }
