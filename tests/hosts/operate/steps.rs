@@ -57,6 +57,7 @@ pub(crate) const OF_JOINED_POOLS: &[Step] = &[
     planned("joined-decider", 1, joined::change_decider),
     planned("joined-compare", 1, joined::compare),
     planned("joined-flush-both", 1, joined::flush_both),
+    planned("joined-cache", 1, joined::fill_caches),
     accident("joined-kill", 1, joined::kill_primary),
     accident("joined-flush", 1, joined::flush),
 ];

@@ -204,7 +204,14 @@ impl Relay {
             }
             match value.as_ref().and_then(|value| WriteCommand::of(value.command(&key)?)) {
                 Some(copy) => {
-                    self.to_follower.push_write(&copy, None);
+                    // A key that a client has just created would miss the EXPIRE that is about to follow. So a
+                    // deletion waits for the next copy, which is made only if the key exists.
+                    let is_quiet = self.filling() == FillMode::No && !self.flights.has(&key, self.echoed);
+                    if self.unsettled.record_absence(&key, copy.is_deletion() && is_quiet) {
+                        self.to_follower.push(BatchStep::Probe(key.clone()));
+                    } else {
+                        self.to_follower.push_write(&copy, None);
+                    }
                     self.applied.add(&copy, end);
                     let expiry = match value {
                         Some(KeyDump::Dump { expires_ms, .. }) => KeyExpiry(expires_ms),

@@ -169,6 +169,11 @@ impl Relay {
             let is_judged = end <= self.first[1].conflicts_checked || defects::is_on(Mutation::RestartTrustsLastRelay);
             return write.keys().filter(|_| !is_judged).for_each(|key| self.unsettle(key));
         }
+        // Its time may have been read between an INCR and the EXPIRE that follows, which need not be applied.
+        let first = &write.touches[0];
+        let is_doubtful = expiry == Some(KeyExpiry::NEVER) && first.counts() && self.may_copy;
+        let has_window = |key| self.flights.had_time(key, self.echoed) || self.flights.has_expiry(key, self.echoed);
+        let expiry = expiry.filter(|_| !is_doubtful || !has_window(&first.key));
         if self.withholds_expired_count(write, expiry) {
             return;
         }

@@ -85,6 +85,8 @@ pub(super) struct UnsettledKeys {
     /// The keys of which only some members differ, and big keys that are copied by members.
     repairs: BTreeMap<Bytes, MemberRepair>,
     last_scanned: Bytes,
+    /// Keys whose last copy has found them absent on the decider, and only probed the follower.
+    probed: BTreeSet<Bytes>,
     /// Remaining read attempts for each still unsettled key of the last request to copy big keys.
     tries: BTreeMap<Bytes, u8>,
     /// Keys at stage `Big` that have attempts left.
@@ -267,6 +269,11 @@ impl UnsettledKeys {
         Some(key)
     }
 
+    /// Records whether a copy has found `key` absent. Returns `true` if it has, and the last one had not.
+    pub(super) fn record_absence(&mut self, key: &Bytes, is_absent: bool) -> bool {
+        !self.probed.remove(key) && is_absent && self.probed.insert(key.clone())
+    }
+
     pub(super) fn set_copied(&mut self, key: Bytes, end: u64) {
         self.unfilled.remove(&key);
         self.repairs.remove(&key);
@@ -303,6 +310,7 @@ impl UnsettledKeys {
             self.copied.pop_front();
             if self.stage(&key) == Some(CopyStage::Copied(end)) {
                 self.stages.remove(&key);
+                self.probed.remove(&key);
                 self.tries.remove(&key);
                 // A name that was never stored needs no removal.
                 if self.news.remove(&key).is_none() {

@@ -1,5 +1,9 @@
 //! Joined pools: another region decides, a primary dies, a region is emptied.
 
+use std::time::Duration;
+
+use cfgserver_test_support::client::{Client, Value};
+
 use crate::operate::joined::{NAME, POOLS, SERVERS, group};
 use crate::operate::run::Run;
 use crate::regions::Region;
@@ -34,6 +38,52 @@ pub(super) fn flush_both(run: &mut Run) {
     run.say(format!("{NAME} is flushed"));
     run.insist(&["joined", NAME, "--flush", "--yes"]);
     (run.books.is_flushed, run.books.may_lose_increments) = (true, true);
+}
+
+/// Both primaries of a server evict for a while, and each must keep the entries that only its own clients read.
+pub(super) fn fill_caches(run: &mut Run) {
+    const HOT: i64 = 50;
+    let server = run.chance.index(SERVERS.len());
+    let reach = |pool| Client::reach(run.fleet.published(&group(pool, server))?, Duration::from_secs(10)).ok();
+    let (true, Some(east), Some(west)) = (run.is_alone(), reach(0), reach(1)) else {
+        return;
+    };
+    let (mut clients, policy) = (
+        [east, west],
+        *run.chance.pick(&["allkeys-lru", "allkeys-lfu", "volatile-lru"]),
+    );
+    run.say(format!("{} of {NAME} is a full cache with {policy}", SERVERS[server].0));
+    let hot = POOLS.map(|pool| Vec::from_iter((0..HOT).map(|number| format!("hot:{pool}:{number}"))));
+    let call = |client: &mut Client, name, keys: &[String]| {
+        client.call(&Vec::from_iter(
+            [name].into_iter().chain(keys.iter().map(String::as_str)),
+        ))
+    };
+    for (client, hot) in clients.iter_mut().zip(&hot) {
+        client.call(&["CONFIG", "SET", "maxmemory", "12mb", "maxmemory-policy", policy]);
+        hot.iter()
+            .for_each(|key| _ = client.call(&["SET", key, "1", "EX", "3600"]));
+    }
+    let value = "x".repeat(2_000);
+    for round in 0..500 {
+        for (side, client) in clients.iter_mut().enumerate() {
+            call(client, "MGET", &hot[side]);
+            (0..10).for_each(|number| {
+                _ = client.call(&["SET", &format!("cold:{side}:{round}:{number}"), &value, "EX", "3600"])
+            });
+        }
+        run.pass(50);
+    }
+    for (client, hot) in clients.iter_mut().zip(&hot) {
+        let (left, stats) = (call(client, "EXISTS", hot), client.call(&["INFO", "stats"]));
+        if !matches!(left, Value::Integer(left) if left >= HOT * 9 / 10) || stats.text().contains("evicted_keys:0") {
+            run.violate(format!(
+                "{left} of {HOT} entries that are read are left, or nothing was evicted"
+            ));
+        }
+        client.call(&["CONFIG", "SET", "maxmemory", "0", "maxmemory-policy", "noeviction"]);
+    }
+    flush_both(run);
 }
 
 fn some_primary(run: &mut Run, what: &str) -> Option<std::net::SocketAddr> {

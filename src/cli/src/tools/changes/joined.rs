@@ -411,7 +411,8 @@ fn show_check(check: &StreamCheckReport) -> String {
             "! {groups} not read, such as {first}: a keeper must run in the region of the primary."
         );
     }
-    text + "Redis does not show which writes were locks with a time to live (SET NX PX), or SPOP.\n"
+    text + "Redis does not show which writes were locks with a time to live (SET NX PX), or SPOP.\n\
+            Valkey does not show EXPIRE with a time in the past, or HINCRBY in a hash with field TTLs. Neither fits.\n"
 }
 
 #[cfg(test)]
