@@ -211,7 +211,21 @@ impl FormerPrimaryState {
             Some(async { (former.address, kill(former, open).await) })
         });
         let killed: BTreeMap<Address, KillOutcome> = join_all(kills).await.into_iter().collect();
+        self.conclude(formers, &open, &killed, answering, now);
+    }
+
+    /// Acts on the outcome of a scan, which began with `formers`.
+    fn conclude(
+        &self,
+        mut formers: Vec<(FormerPrimary, Instant)>,
+        open: &BTreeMap<Address, BTreeSet<SocketAddr>>,
+        killed: &BTreeMap<Address, KillOutcome>,
+        answering: &mut FirstKillTimes,
+        now: Instant,
+    ) {
         let mut known = lock(&self.formers);
+        // An instance that was left again during the scan has connections that the scan has not seen.
+        formers.retain(|(former, since)| known.get(&former.address).is_some_and(|(_, last)| last == since));
         answering.retain(|address, first| {
             let is_same_change = known.get(address).is_some_and(|(_, since)| since <= first);
             is_same_change && !matches!(killed.get(address), Some(KillOutcome::Unreachable | KillOutcome::Ended))
@@ -324,6 +338,26 @@ fn is_seen_directly(info: &Reply, open: &BTreeSet<SocketAddr>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_instance_that_is_left_again_during_a_scan_is_not_forgotten() {
+        let former = FormerPrimary {
+            address: Address {
+                ip: [10, 1, 0, 5].into(),
+                port: 6_401,
+            },
+            password: String::new(),
+            method: FollowMethod::Restart,
+            connections: None,
+        };
+        let (state, now) = (FormerPrimaryState::default(), Instant(WATCH_WINDOW_MS));
+        for (since, is_kept) in [(now, true), (Instant(0), false)] {
+            lock(&state.formers).insert(former.address, (former.clone(), since));
+            let scanned = vec![(former.clone(), Instant(0))];
+            state.conclude(scanned, &BTreeMap::new(), &BTreeMap::new(), &mut BTreeMap::new(), now);
+            assert_eq!(state.last_change().is_some(), is_kept);
+        }
+    }
 
     #[test]
     fn an_unknown_connection_has_ended_unless_a_gateway_may_hide_it() {
