@@ -37,6 +37,8 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     command: "scripts/sim --joined",
     regression_seeds: &[
         120_435,
+        126_677,
+        245_934,
         355_818,
         454_058,
         466_591,

@@ -9,6 +9,8 @@ use smallvec::SmallVec;
 
 /// Minimum number of additions before a sweep.
 const SWEEP_AFTER: usize = 1_024;
+/// With more recent members than this, a removal by score is not compared with each of them.
+const SWEPT_MEMBERS_MAX: usize = 8_192;
 
 /// An owned key or member name; a slice of the stream would keep the whole receive buffer alive.
 /// Typical names are stored inline in the map's nodes, so a lookup reads no other memory.
@@ -22,6 +24,8 @@ struct Member {
     /// A write that commutes with no other write to the member.
     ordered: u64,
     last: u64,
+    /// The lowest score that it was given; `None` is an unknown one.
+    score: Option<Score>,
 }
 
 /// Stream offsets of the last removals of a key, even if it was written again. 0 means none.
@@ -81,6 +85,7 @@ pub(super) struct KeyWrites {
     /// An expiry or an eviction.
     pub(super) expired: u64,
     pub(super) removals: Removals,
+    pub(super) fields_expired: u64,
     /// A step that may make the follower send the key, or fields of it, back.
     pub(super) may_return: u64,
     /// An expiry that was not forwarded.
@@ -116,7 +121,7 @@ pub(super) enum WriteOverlap {
     Independent,
     /// The in-flight writes overwrite everything that this write changes.
     Covered,
-    /// The order matters only for the member or the expiry time that this write names.
+    /// The order matters only for the expiry time, or for members that both writes can reach.
     PartConflict,
     Conflict,
 }
@@ -143,17 +148,18 @@ impl KeyWrites {
         let (is_conflict, is_covered) = match (&touch.part, touch.way) {
             (KeyPart::Whole, AccessKind::Replaces) if is_any => return WriteOverlap::Conflict,
             (KeyPart::Whole, AccessKind::Replaces) => (false, false),
-            (KeyPart::Whole, _) if is_any => return WriteOverlap::Conflict,
+            (KeyPart::Whole, _) if is_any || is(self.fields_expired) => return WriteOverlap::Conflict,
             _ if is_ordered || is(self.replaced) => return WriteOverlap::Conflict,
             (KeyPart::Whole, _) => (false, false),
             (KeyPart::Time, AccessKind::Replaces) => (is(self.time_edited), is(self.time_replaced)),
             (KeyPart::Time, _) => (is(self.time), false),
             (KeyPart::Scores, _) => {
                 let lowest = self.lowest_score.after(since);
-                if has_other_kind(MemberType::SortedSet) || lowest.is_some_and(|Reverse(score)| score <= touch.score) {
+                let meets = lowest.is_some_and(|Reverse(score)| score <= touch.score);
+                if has_other_kind(MemberType::SortedSet) || meets && self.members.len() > SWEPT_MEMBERS_MAX {
                     return WriteOverlap::Conflict;
                 }
-                (false, false)
+                (meets, false)
             }
             (KeyPart::Member(kind, _), _) if has_other_kind(*kind) => return WriteOverlap::Conflict,
             (KeyPart::Member(_, name), way) => {
@@ -178,6 +184,15 @@ impl KeyWrites {
     /// Whether a write after offset `since` removes a range of scores that may contain `score`.
     pub(super) fn may_remove_score(&self, score: Option<Score>, since: u64) -> bool {
         self.removed_scores.after(since).is_some_and(|highest| score <= highest)
+    }
+
+    /// Returns the members that writes after offset `since` may have given a score up to `highest`.
+    pub(super) fn members_up_to(&self, highest: Option<Score>, since: u64) -> impl Iterator<Item = &[u8]> {
+        let is_met = move |member: &Member| member.last > since && member.score <= highest;
+        self.members
+            .iter()
+            .filter(move |(_, member)| is_met(member))
+            .map(|(name, _)| &name[..])
     }
 
     /// Whether the writes after offset `since` may remove by score what they have added.
@@ -229,6 +244,14 @@ impl KeyWrites {
             (KeyPart::Member(kind, name), way) => {
                 (self.value, self.kinds[*kind as usize]) = (end, end);
                 let member = self.members.entry(InlineName::from_slice(name)).or_default();
+                let is_scored = member.replaced.max(member.added).max(member.ordered) > 0;
+                if way != AccessKind::Removes {
+                    member.score = if is_scored {
+                        member.score.min(touch.score)
+                    } else {
+                        touch.score
+                    };
+                }
                 member.last = end;
                 match way {
                     AccessKind::Replaces => member.replaced = end,
@@ -245,7 +268,10 @@ impl KeyWrites {
     }
 
     pub(super) fn last(&self) -> u64 {
-        self.written.max(self.ordered).max(self.expired)
+        self.written
+            .max(self.ordered)
+            .max(self.expired)
+            .max(self.fields_expired)
     }
 }
 

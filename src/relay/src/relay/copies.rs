@@ -86,9 +86,28 @@ impl Relay {
             });
         }
         if is_whole {
-            self.unsettle(key)
-        } else {
-            self.unsettle_part(touch)
+            return self.unsettle(key);
+        }
+        if touch.part != KeyPart::Scores {
+            return self.unsettle_part(touch);
+        }
+        if self.unsettled.awaits_whole_copy(key) {
+            return self.unsettle(key);
+        }
+        let (others, since) = match side {
+            RelaySide::Decider => (&self.flights.touched, self.echoed),
+            RelaySide::Follower => (&self.applied, self.judged),
+        };
+        let names = others
+            .get(key, since)
+            .into_iter()
+            .flat_map(|writes| writes.members_up_to(touch.score, since));
+        for name in Vec::from_iter(names.map(Bytes::copy_from_slice)) {
+            self.unsettle_part(&KeyTouch::new(
+                key,
+                KeyPart::Member(MemberType::SortedSet, name),
+                touch.way,
+            ));
         }
     }
 
@@ -213,10 +232,9 @@ impl Relay {
                         self.to_follower.push_write(&copy, None);
                     }
                     self.applied.add(&copy, end);
-                    let expiry = match value {
-                        Some(KeyDump::Dump { expires_ms, .. }) => KeyExpiry(expires_ms),
-                        _ => KeyExpiry::NEVER,
-                    };
+                    // A replay must not create a key that expires: the decider's may get another time.
+                    let expiry =
+                        (!copy.sets_expiry && !self.flights.had_time(&key, self.echoed)).then_some(KeyExpiry::NEVER);
                     in_flight.extend(self.flights.has(&key, self.echoed).then(|| (key.clone(), expiry)));
                     self.unsettled.set_copied(key, end);
                     self.counts.copied += 1;
@@ -232,7 +250,7 @@ impl Relay {
             let writes = writes.filter(|write| write.keys().any(|key| in_flight.contains_key(key)));
             for write in writes.filter_map(|write| write.filter(|touch| in_flight.contains_key(&touch.key))) {
                 self.to_follower
-                    .push_write(&write, in_flight.get(&write.touches[0].key).copied());
+                    .push_write(&write, in_flight.get(&write.touches[0].key).copied().flatten());
             }
         }
         self.flush_to_follower();
@@ -250,7 +268,11 @@ impl Relay {
         let is_built_on =
             |writes: &KeyWrites| writes.time > self.echoed || writes.value > writes.replaced.max(self.echoed);
         let lacks_key = *value == KeyDump::Absent && flying.is_some_and(is_built_on);
-        !is_unclear && !lacks_key && !may_return && !self.flights.is_spilled()
+        // The replay of a removal would change the times that the follower's unsent writes are to inherit.
+        let has_time =
+            matches!(value, KeyDump::Dump { expires_ms: 1.., .. }) || self.flights.had_time(key, self.echoed);
+        let is_recreated = has_time && self.flights.removals(key, self.echoed).any > self.echoed;
+        !is_unclear && !is_recreated && !lacks_key && !may_return && !self.flights.is_spilled()
     }
 
     pub(super) fn begin_filling(&mut self) {

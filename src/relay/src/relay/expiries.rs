@@ -68,7 +68,13 @@ impl Relay {
     pub(super) fn take_field_expiry(&mut self, key: &Bytes, fields: Vec<Bytes>, end: u64, place: ExpiryPosition) {
         self.unwatch(key);
         let since = self.echoed;
-        if self.flights.is_linked_from(key, since + 1) {
+        // The hash may be gone, and such writes depend on whether it exists.
+        let is_ordered = self
+            .flights
+            .touched
+            .get(key, since)
+            .is_some_and(|writes| writes.ordered > since);
+        if is_ordered || self.flights.is_linked_from(key, since + 1) {
             self.unsettle(key);
         }
         for field in fields {

@@ -146,7 +146,7 @@ impl InFlightQueue {
                     let writes = self.touched.entry(key, end);
                     (writes.expired, writes.ordered, writes.doubtful) = (end, end, end);
                 }
-                OutgoingItem::FieldExpiry(..) => {}
+                OutgoingItem::FieldExpiry(key, _) => self.touched.entry(key, end).fields_expired = end,
                 OutgoingItem::Unnoted(key) => {
                     self.touched.add(&WriteCommand::deletion(key.clone()), end);
                     self.touched.entry(key, end).doubtful = end;
@@ -191,7 +191,7 @@ impl InFlightQueue {
                     }
                     OutgoingItem::Expiry(key, _) => self.expired.add(key),
                     OutgoingItem::Unnoted(key) | OutgoingItem::Eviction(key) => self.written.add(key),
-                    OutgoingItem::FieldExpiry(..) => {}
+                    OutgoingItem::FieldExpiry(key, _) => self.expired.add(key),
                 }
             }
         }

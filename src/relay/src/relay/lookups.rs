@@ -17,7 +17,7 @@ pub(super) struct ExpiryTimes {
     /// The answer to the last lookup, for the keys that exist.
     times: BTreeMap<Bytes, KeyExpiry>,
     /// The times of keys that the relay has removed, each with the stream offset of the removal.
-    removed: BTreeMap<Bytes, (u64, KeyExpiry)>,
+    removed: BTreeMap<Bytes, Vec<(u64, KeyExpiry)>>,
     /// The keys of all partial writes up to this offset have been looked up.
     covered: u64,
     /// The keys of the open lookup, and the offset that it covers.
@@ -45,7 +45,10 @@ impl ExpiryTimes {
         if self.open.is_some() {
             return None;
         }
-        self.removed.retain(|_, (offset, _)| *offset > sent);
+        self.removed.retain(|_, removals| {
+            removals.retain(|(offset, _)| *offset > sent);
+            !removals.is_empty()
+        });
         let (mut keys, mut last) = (BTreeSet::new(), 0);
         for flight in unsent {
             keys.extend(keys_of(flight));
@@ -71,13 +74,18 @@ impl ExpiryTimes {
 
     /// Records that the relay has removed `key` at stream offset `end`, when it had this time.
     pub(super) fn on_removed(&mut self, key: Bytes, time: KeyExpiry, end: u64) {
-        self.removed.insert(key, (end, time));
+        self.removed.entry(key).or_default().push((end, time));
     }
 
     /// Returns the time that `key` had after the write that ends at offset `end`, or `None` if it is
     /// gone and had none that is known.
     pub(super) fn after(&self, key: &[u8], end: u64) -> Option<KeyExpiry> {
-        let removed = self.removed.get(key).filter(|(offset, _)| *offset > end);
+        let removed = self
+            .removed
+            .get(key)
+            .into_iter()
+            .flatten()
+            .find(|(offset, _)| *offset > end);
         removed.map(|(_, time)| *time).or_else(|| self.times.get(key).copied())
     }
 

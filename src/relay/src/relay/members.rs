@@ -116,19 +116,24 @@ impl Relay {
         let flying = self.flights.touched.get(key, since);
         let is_memberwise =
             flying.is_none_or(|writes| writes.ordered.max(writes.replaced).max(writes.expired) <= since);
-        if !can_copy || !is_memberwise || !self.unsettled.is_big(key) {
+        if !can_copy
+            || !is_memberwise
+            || flying.is_some_and(|writes| writes.has_low_scores(since))
+            || !self.unsettled.is_big(key)
+        {
             return self.unsettled.on_members_copied(key, Some(names), end);
         }
         // A removal by score is not replayed, because it would also meet other members.
-        let is_swept = |(_, value): &(Bytes, Option<MemberValue>)| {
-            let score = value.as_ref().map(|its| Score::parse(&its.value));
-            flying.is_some_and(|writes| {
-                writes.may_remove_score(score.flatten().filter(|_| !writes.has_low_scores(since)), since)
-            })
+        let is_swept = |its: &MemberValue| {
+            kind == MemberType::SortedSet
+                && flying.is_some_and(|writes| writes.may_remove_score(Score::parse(&its.value), since))
         };
-        let mut left = names.split_off(values.len().min(names.len()));
-        let (swept, members): (Vec<_>, Vec<_>) = names.into_iter().zip(values).partition(is_swept);
-        left.extend(swept.into_iter().map(|(name, _)| name));
+        let left = names.split_off(values.len().min(names.len()));
+        let members = Vec::from_iter(
+            names
+                .into_iter()
+                .zip(values.into_iter().map(|value| value.filter(|its| !is_swept(its)))),
+        );
         let time = match expiry {
             KeyExpiry::NEVER => command("PERSIST", key, []),
             _ => command("PEXPIREAT", key, [expiry.0.to_string().into()]),

@@ -378,6 +378,10 @@ impl Relay {
 
     fn pass_to_decider(&mut self, write: &WriteCommand, end: u64) {
         let expiry = write.is_partial().then(|| self.inherited_expiry(write, end));
+        // A copy may have replayed it on the follower. After an expiry, the probe finds that out.
+        if expiry == Some(KeyExpiry::MISSING) && self.flights.removals(&write.args[1], end).timed_out <= end {
+            self.drop_write(&write.args[1], end);
+        }
         if self.to_decider.push_write(write, expiry) {
             self.counts.forwarded[0] += 1;
         } else {

@@ -119,6 +119,11 @@ impl UnsettledKeys {
             .is_some_and(|stage| !matches!(stage, CopyStage::Copied(_)))
     }
 
+    /// Whether all members of `key` are still to be copied, so that none needs to be named.
+    pub(super) fn awaits_whole_copy(&self, key: &[u8]) -> bool {
+        self.awaits_copy(key) && self.repairs.get(key).is_none_or(|repair| repair.needs_scan)
+    }
+
     /// Queues a key for copying. Returns `false` if it was already awaiting a copy.
     pub(super) fn add(&mut self, key: &[u8]) -> bool {
         if let Some(repair) = self.repairs.get_mut(key) {

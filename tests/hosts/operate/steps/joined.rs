@@ -33,7 +33,7 @@ pub(super) fn compare(run: &mut Run) {
 /// Only as the one step of its round, so that no failover brings keys back, and the outcome is known.
 pub(super) fn flush_both(run: &mut Run) {
     if !run.is_alone() {
-        return;
+        return run.say("it is left out beside other steps".to_owned());
     }
     run.say(format!("{NAME} is flushed"));
     run.insist(&["joined", NAME, "--flush", "--yes"]);
@@ -46,7 +46,7 @@ pub(super) fn fill_caches(run: &mut Run) {
     let server = run.chance.index(SERVERS.len());
     let reach = |pool| Client::reach(run.fleet.published(&group(pool, server))?, Duration::from_secs(10)).ok();
     let (true, Some(east), Some(west)) = (run.is_alone(), reach(0), reach(1)) else {
-        return;
+        return run.say("it is left out beside other steps".to_owned());
     };
     let (mut clients, policy) = (
         [east, west],
@@ -60,12 +60,13 @@ pub(super) fn fill_caches(run: &mut Run) {
         ))
     };
     for (client, hot) in clients.iter_mut().zip(&hot) {
-        client.call(&["CONFIG", "SET", "maxmemory", "12mb", "maxmemory-policy", policy]);
+        client.call(&["CONFIG", "SET", "maxmemory", "20mb", "maxmemory-policy", policy]);
         hot.iter()
             .for_each(|key| _ = client.call(&["SET", key, "1", "EX", "3600"]));
     }
+    // The limit includes a replication backlog of up to 10 MB. This writes 28 MB.
     let value = "x".repeat(2_000);
-    for round in 0..500 {
+    for round in 0..700 {
         for (side, client) in clients.iter_mut().enumerate() {
             call(client, "MGET", &hot[side]);
             (0..10).for_each(|number| {
