@@ -39,6 +39,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         120_435,
         126_677,
         245_934,
+        301_796,
         355_818,
         454_058,
         466_591,

@@ -186,6 +186,12 @@ impl KeyWrites {
         self.removed_scores.after(since).is_some_and(|highest| score <= highest)
     }
 
+    /// Returns the members that writes after offset `since` have named.
+    pub(super) fn member_names(&self, since: u64) -> impl Iterator<Item = &[u8]> {
+        let written = self.members.iter().filter(move |(_, member)| member.last > since);
+        written.map(|(name, _)| &name[..])
+    }
+
     /// Returns the members that writes after offset `since` may have given a score up to `highest`.
     pub(super) fn members_up_to(&self, highest: Option<Score>, since: u64) -> impl Iterator<Item = &[u8]> {
         let is_met = move |member: &Member| member.last > since && member.score <= highest;

@@ -67,7 +67,16 @@ impl Relay {
     /// Returns a big key whose members must be listed on both sides, and its type. The caller passes
     /// them to [`Relay::on_scanned_members`], and then calls [`Relay::finish_member_scan`].
     pub fn begin_member_scan(&mut self) -> Option<(Bytes, MemberType)> {
-        self.unsettled.begin_scan().filter(|_| self.may_copy)
+        if !self.may_copy || self.flights.is_spilled() {
+            return None;
+        }
+        let (key, kind) = self.unsettled.begin_scan()?;
+        // The decider does not have these yet, and the follower may have lost them to a flush or a copy.
+        let in_flight = self.flights.touched.get(&key, self.echoed).into_iter();
+        let names = in_flight.flat_map(|writes| writes.member_names(self.echoed));
+        self.unsettled
+            .queue_members(&key, names.map(Bytes::copy_from_slice).collect());
+        Some((key, kind))
     }
 
     /// Whether the scan of `key` may continue.
