@@ -139,8 +139,10 @@ pub struct Relay {
     scouted: u64,
     began_at: Option<u64>,
     scout: UnitClassifier,
-    /// Offset at which the follower was last flushed.
+    /// Offset at which a client has last flushed the follower.
     emptied_at: u64,
+    /// Whether both sides were emptied with this relay's first marks.
+    has_flushed: bool,
     /// Age of the last note when it was read, and the time of that read.
     scout_lag: (u64, u64),
     flights: InFlightQueue,
@@ -220,6 +222,7 @@ impl Relay {
             scouted: follower.confirmed,
             began_at: None,
             emptied_at: 0,
+            has_flushed: start.flushes,
             scout: UnitClassifier::new(decider.confirmed),
             scout_lag: (0, 0),
             flights: InFlightQueue::default(),

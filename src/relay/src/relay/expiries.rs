@@ -13,7 +13,7 @@ use crate::touched::WriteOverlap;
 
 /// Each eviction earns one credit, up to this many. Sending a key back costs [`RETURN_COST`] and
 /// evicts another key, so the exchange dies down even if the keys in use do not fit one side.
-pub(super) const RETURN_CREDITS_MAX: i64 = 10_000;
+pub(super) const RETURN_CREDITS_MAX: i64 = 1_000;
 const RETURN_COST: i64 = 2;
 
 /// Position of an expiry in the decider's stream, relative to the follower's in-flight writes.

@@ -141,6 +141,10 @@ impl Relay {
             lost_behind,
         } = self.scout.classify(unit, &self.ids[0], written_ms);
         self.scouted = flight.end;
+        if self.has_flushed && self.began_at.is_none() {
+            // The flush has removed these writes, and the expiry times of their keys.
+            flight.items.clear();
+        }
         let was_sent = flight.end <= self.first[0].applied;
         if let Some(behind) = lost_behind {
             self.take_lost_batch(
@@ -206,7 +210,7 @@ impl Relay {
                 StreamItem::Emptied if self.began_at.is_some() => {
                     self.end = Some(RelayExit::Emptied(RelaySide::Follower))
                 }
-                StreamItem::Emptied => self.emptied_at = unit.end,
+                StreamItem::Emptied if unit.mark().is_none() => self.emptied_at = unit.end,
                 StreamItem::Unsupported(name) if self.began_at.is_some() => self.count_unfit(name),
                 _ => {}
             }
