@@ -48,7 +48,8 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
     for round in 0..300 {
         node.monitor(&format!("group-{round}"), 7000 + round).await;
     }
-    drop(node.kill().await);
+    let store = std::sync::Arc::downgrade(&node.kill().await.store);
+    until_true("its last task has closed the store", || store.strong_count() == 0).await;
     let node = TestNode::start(plan(dir.path()), listen_again(&address).await)
         .await
         .unwrap();
