@@ -232,7 +232,11 @@ impl TestedLeader {
     }
 
     pub(super) async fn until_down(&self, address: Address) {
-        let is_down = |group: &Group| self.cluster.board.sightings(group.id)[&address].verdict.is_down();
+        // A new member has no sighting until the probe has picked it up.
+        let is_down = |group: &Group| {
+            let sightings = self.cluster.board.sightings(group.id);
+            sightings.get(&address).is_some_and(|seen| seen.verdict.is_down())
+        };
         self.until_group("the instance is down", is_down).await;
     }
 }
