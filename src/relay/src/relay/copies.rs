@@ -232,9 +232,7 @@ impl Relay {
                         self.to_follower.push_write(&copy, None);
                     }
                     self.applied.add(&copy, end);
-                    // A replay must not create a key that expires: the decider's may get another time.
-                    let expiry =
-                        (!copy.sets_expiry && !self.flights.had_time(&key, self.echoed)).then_some(KeyExpiry::NEVER);
+                    let expiry = self.replay_expiry(&key, copy.sets_expiry);
                     in_flight.extend(self.flights.has(&key, self.echoed).then(|| (key.clone(), expiry)));
                     self.unsettled.set_copied(key, end);
                     self.counts.copied += 1;
@@ -256,6 +254,12 @@ impl Relay {
         self.flush_to_follower();
     }
 
+    /// The expiry with which in-flight writes are replayed after a copy of `key`. A replay must not
+    /// create a key that expires, because the decider's may get another expiry time.
+    pub(super) fn replay_expiry(&self, key: &[u8], copy_expires: bool) -> Option<KeyExpiry> {
+        (!copy_expires && !self.flights.had_time(key, self.echoed)).then_some(KeyExpiry::NEVER)
+    }
+
     /// Whether all of the follower's writes to `key` since the fence are known and can be replayed.
     pub(super) fn can_copy(&self, key: &[u8], value: &KeyDump) -> bool {
         let (flying, applied) = (
@@ -267,10 +271,13 @@ impl Relay {
         // The decider may make the key before it gets the time, or give it the time that it has here.
         let is_built_on =
             |writes: &KeyWrites| writes.time > self.echoed || writes.value > writes.replaced.max(self.echoed);
-        let lacks_key = *value == KeyDump::Absent && flying.is_some_and(is_built_on);
-        // The replay of a removal would change the times that the follower's unsent writes are to inherit.
         let has_time =
             matches!(value, KeyDump::Dump { expires_ms: 1.., .. }) || self.flights.had_time(key, self.echoed);
+        // A replay that sets an expiry time would undo an extension that the relay has not read yet.
+        let may_expire = |writes: &KeyWrites| has_time && writes.replaced > self.echoed;
+        let lacks_key =
+            *value == KeyDump::Absent && flying.is_some_and(|writes| is_built_on(writes) || may_expire(writes));
+        // The replay of a removal would change the times that the follower's unsent writes are to inherit.
         let is_recreated = has_time && self.flights.removals(key, self.echoed).any > self.echoed;
         !is_unclear && !is_recreated && !lacks_key && !may_return && !self.flights.is_spilled()
     }

@@ -157,12 +157,13 @@ impl Relay {
             KeyPart::Member(_, name) => copied.contains(name),
             part => *part == KeyPart::Time,
         };
+        let expiry = self.replay_expiry(key, expiry != KeyExpiry::NEVER);
         let writes = self.flights.after(since).flat_map(|flight| flight.writes());
         for write in writes
             .filter(|_| flying.is_some())
             .filter_map(|write| write.filter(is_replayed))
         {
-            self.to_follower.push_write(&write, Some(expiry));
+            self.to_follower.push_write(&write, expiry);
         }
         self.unsettled
             .on_members_copied(key, Some(left).filter(|left| !left.is_empty()), end);
