@@ -42,7 +42,7 @@ Exit codes: 0 both regions are level, or --big has copied its keys, 2 something 
 64 invalid command line.";
 
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("order").args(["check", "compare", "big", "fill"]).requires("name"))]
+#[command(group = clap::ArgGroup::new("order").args(["check", "compare", "big", "fill", "flush"]).requires("name"))]
 pub struct JoinedOptions {
     /// The name of the [joined] section; with --check also a pool [default: all]
     #[arg(value_name = "NAME")]

@@ -124,5 +124,17 @@ fn records_and_requests_of_joined_pools_keep_their_bytes() {
     request.fleet.joined.insert(pool("carts"), pools);
     request.fill.push(pool("carts-nj"));
     book.bytes("fleet", &rmp_serde::to_vec_named(&request).unwrap());
+    let flush = PlannedRequest::Joined(JoinedRequest {
+        name: Some(pool("carts")),
+        action: JoinedAction::Flush,
+    });
+    book.bytes("flush", &rmp_serde::to_vec_named(&flush).unwrap());
+    let name = pool("carts");
+    for (title, change) in [
+        ("flush-begun", JoinedChange::Flush { name: name.clone() }),
+        ("flush-done", JoinedChange::Flushed { name, epoch: EPOCH }),
+    ] {
+        book.bytes(title, &rmp_serde::to_vec_named(&Command::Joined(change)).unwrap());
+    }
     book.close();
 }
