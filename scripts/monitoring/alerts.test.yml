@@ -20,7 +20,7 @@ tests:
           - exp_labels: {job: a, kind: no-primary, severity: critical}
             exp_annotations:
               summary: "a: groups without a primary: 3"
-              description: "Such as orders-1, orders-2"
+              description: "For example: orders-1, orders-2"
               page: "http://10.0.0.1:9121/"
               runbook_url: "http://10.0.0.1:9121/manual/trouble#no-primary"
   - name: it lasts while the leadership moves and while the leader cannot be scraped, and ends with its cause
@@ -136,7 +136,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, region: nj, kind: region-not-ready, severity: warning}
             exp_annotations:
-              summary: "a: groups without a good copy in region nj, which could not take them over: 2"
+              summary: "a: groups without a healthy replica in region nj, which could not take them over: 2"
               page: "http://1/"
               runbook_url: "http://1/manual/trouble#region-not-ready"
       - {eval_time: 3m, alertname: RedisRegionBehind, exp_alerts: []}
@@ -145,7 +145,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: a, region: nj, kind: region-behind, severity: warning}
             exp_annotations:
-              summary: "a: a replica in region nj is 1m 30s behind its primary"
+              summary: "a: a replica in region nj lags by 1m 30s"
               page: "http://1/"
               runbook_url: "http://1/manual/trouble#region-behind"
   - name: a Redis Cluster without a majority raises an alert, an election in another one does not

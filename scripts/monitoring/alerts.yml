@@ -20,16 +20,16 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: no node can be scraped, and perhaps no primary is replaced"
+          summary: "{{ $labels.job }}: no node can be scraped; failover may be unavailable"
       - alert: CfgserverNoLeader
         expr: label_replace(max by (job) (cfgserver_raft_has_leader) == 0, "kind", "no-leader", "", "")
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: no node knows a leader that has a majority, so no primary is replaced"
+          summary: "{{ $labels.job }}: no leader has a majority, so failover is unavailable"
           description: &names >-
             {{ range $i, $one := query (printf "max by (name) (cfgserver_problem_example{job=%q, kind=%q})" $labels.job
-            $labels.kind) | sortByLabel "name" }}{{ if $i }}, {{ else }}Such as {{ end }}{{ $one.Labels.name }}{{ end }}
+            $labels.kind) | sortByLabel "name" }}{{ if $i }}, {{ else }}For example: {{ end }}{{ $one.Labels.name }}{{ end }}
           page: &page >-
             {{ with query (printf "cfgserver_ready{job=%q} == 1" $labels.job) }}http://{{ . | first | label "instance" }}/{{ end }}
           runbook_url: &runbook >-
@@ -41,7 +41,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: node {{ $labels.peer }} does not answer the others"
+          summary: "{{ $labels.job }}: node {{ $labels.peer }} is unreachable from the other nodes"
           page: *page
           runbook_url: *runbook
       - alert: CfgserverNodeNotReady
@@ -49,21 +49,21 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers no lookups"
+          summary: "{{ $labels.instance }} is not answering lookups"
           page: *page
           runbook_url: *runbook
       - alert: CfgserverNodeStalls
         expr: label_replace(avg_over_time(cfgserver_stalled[10m]) > 0.1, "kind", "stalled", "", "")
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} stands still again and again: too little CPU, or a slow disk"
+          summary: "{{ $labels.instance }} stalls repeatedly: not enough CPU, or a slow disk"
           runbook_url: *runbook
       - alert: CfgserverDiskNearlyFull
         expr: label_replace(cfgserver_disk_free_bytes < 256 * 1024 * 1024, "kind", "disk-full", "", "")
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B are free for the data directory; without space it refuses changes"
+          summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B free for the data directory; the node refuses changes when the disk is full"
           runbook_url: *runbook
       - alert: RedisGroupsWithoutPrimary
         expr: max_over_time(job_kind:cfgserver_problems{kind="no-primary"}[2m]) > 0
@@ -81,7 +81,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: primaries that are up and refuse writes ({{ $labels.reason }}): {{ $value }}"
+          summary: "{{ $labels.job }}: primaries that are up but refuse writes ({{ $labels.reason }}): {{ $value }}"
           description: *names
           page: *page
           runbook_url: *runbook
@@ -90,7 +90,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: groups that have one copy and cannot fail over: {{ $value }}"
+          summary: "{{ $labels.job }}: groups that have no healthy replica and cannot fail over: {{ $value }}"
           description: *names
           page: *page
           runbook_url: *runbook
@@ -114,7 +114,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: groups without a good copy in region {{ $labels.region }}, which could not take them over: {{ $value }}"
+          summary: "{{ $labels.job }}: groups without a healthy replica in region {{ $labels.region }}, which could not take them over: {{ $value }}"
           page: *page
           runbook_url: *runbook
       - alert: RedisRegionBehind
@@ -124,7 +124,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a replica in region {{ $labels.region }} is {{ $value | humanizeDuration }} behind its primary"
+          summary: "{{ $labels.job }}: a replica in region {{ $labels.region }} lags by {{ $value | humanizeDuration }}"
           page: *page
           runbook_url: *runbook
       - alert: RedisFailoversGivenUp
@@ -133,7 +133,7 @@ groups:
           "kind", "given-up", "", "")
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: primaries were not replaced ({{ $labels.reason }}): cfgserver history"
+          summary: "{{ $labels.job }}: failovers or switchovers were aborted ({{ $labels.reason }}): cfgserver history"
           page: *page
           runbook_url: *runbook
       - alert: RedisWritesLost
@@ -142,7 +142,7 @@ groups:
           "kind", "lost-writes", "", "")
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a failover has lost writes: cfgserver lost"
+          summary: "{{ $labels.job }}: a failover lost writes: cfgserver lost"
           page: *page
           runbook_url: *runbook
       - alert: CfgserverProxyFails
@@ -150,7 +150,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: proxies that do not run or do not answer, say their agents: {{ $value }}"
+          summary: "{{ $labels.job }}: proxies that are not running or not responding, according to their agents: {{ $value }}"
           description: *names
           page: *page
           runbook_url: *runbook
@@ -168,7 +168,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: proxies that run an old version of a pool: {{ $value }}"
+          summary: "{{ $labels.job }}: proxies that run an outdated version of a pool: {{ $value }}"
           description: *names
           page: *page
           runbook_url: *runbook
@@ -177,7 +177,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: pools that get more requests than their requests-per-second: {{ $value }}"
+          summary: "{{ $labels.job }}: pools that exceed their requests-per-second: {{ $value }}"
           description: *names
           page: *page
           runbook_url: *runbook
@@ -194,7 +194,7 @@ groups:
         expr: max_over_time(job_kind:cfgserver_problems{kind="joined-differs"}[2m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: keys of joined pools differed without a write, which is a defect of cfgserver"
+          summary: "{{ $labels.job }}: keys of joined pools diverged without a write, which is a bug in cfgserver"
           description: *names
           page: *page
           runbook_url: *runbook
@@ -214,7 +214,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} connections and soon refuses more: --connections-max"
+          summary: "{{ $labels.instance }} has {{ $value }} connections and will soon refuse new ones: --connections-max"
           runbook_url: *runbook
       - alert: CfgserverSlowSubscribers
         expr: label_replace(increase(cfgserver_slow_subscribers_total[10m]) > 0, "kind", "slow-subscribers", "", "")
@@ -226,7 +226,7 @@ groups:
         expr: label_replace(increase(cfgserver_denied_total{what="login"}[10m]) > 20, "kind", "logins-denied", "", "")
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value }} wrong passwords within 10 minutes: ACL LOG"
+          summary: "{{ $labels.instance }}: {{ $value }} authentication failures in 10 minutes: ACL LOG"
           runbook_url: *runbook
       - alert: CfgserverCertificateExpires
         expr: label_replace(cfgserver_certificate_expiry_timestamp_seconds - time() < 7 * 86400, "kind", "certificate", "", "")

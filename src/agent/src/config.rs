@@ -174,7 +174,7 @@ impl Config {
         let table = DeTable::parse(text).map_err(unreadable)?;
         let bytes = table.span();
         let table = spelling::normalise(table.into_inner())
-            .map_err(|duplicate| refuse(Some(duplicate.bytes), &format!("{} is given twice", duplicate.key)))?;
+            .map_err(|duplicate| refuse(Some(duplicate.bytes), &format!("{} is set twice", duplicate.key)))?;
         let file = ConfigFile::deserialize(toml::Deserializer::from(Spanned::new(bytes, table))).map_err(unreadable)?;
         file.checked(path)
             .map_err(|fault| anyhow!("{}: {fault}", path.display()))
@@ -279,25 +279,25 @@ impl ConfigFile {
         let base = folder(path);
         let nodes = distinct(self.nodes)?;
         if self.cluster.as_ref().is_some_and(|cluster| cluster.trim().is_empty()) {
-            return Err("cluster is empty: give the cluster_id of INFO raft, or remove the key".to_owned());
+            return Err("cluster is empty: set it to the cluster_id from INFO raft, or remove the key".to_owned());
         }
         if self.groups.is_some() && self.proxy.is_none() {
-            return Err("[groups] maps the servers of a proxy's file: it needs [proxy]".to_owned());
+            return Err("[groups] requires [proxy]: it maps the servers in the proxy's file".to_owned());
         }
         if self.pools.is_some() && self.proxy.is_none() {
-            return Err("[pools] is about the pools of a proxy's file: it needs [proxy]".to_owned());
+            return Err("[pools] requires [proxy]: it applies to the pools in the proxy's file".to_owned());
         }
         if self.user.is_some() && self.password_file.is_none() {
-            return Err("user needs password-file, the file with its password".to_owned());
+            return Err("user requires password-file, the file that contains its password".to_owned());
         }
         let [ca, certificate, key] =
             [self.tls_ca_cert_file, self.tls_cert_file, self.tls_key_file].map(|file| file.map(|file| base.join(file)));
         let tls = TlsOptions::checked(self.tls, ca, certificate, key, self.tls_name)?;
         let hook = self.hook.map(HookSection::checked).transpose()?;
         match (&self.proxy, &hook) {
-            (None, None) => return Err("nothing to do: give [proxy], [hook] or both".to_owned()),
+            (None, None) => return Err("nothing to do: configure [proxy], [hook] or both".to_owned()),
             (None, Some(hook)) if hook.groups.is_none() => {
-                return Err("[hook] groups is needed without [proxy]".to_owned());
+                return Err("[hook] groups is required when there is no [proxy]".to_owned());
             }
             _ => {}
         }
@@ -324,11 +324,11 @@ impl ConfigFile {
 
 fn distinct(nodes: Vec<HostPort>) -> Result<Vec<HostPort>, String> {
     if nodes.is_empty() {
-        return Err("nodes is empty: give the addresses of all cfgserver nodes".to_owned());
+        return Err("nodes is empty: list the addresses of all cfgserver nodes".to_owned());
     }
     let twice = nodes.iter().enumerate().find(|(at, node)| nodes[..*at].contains(node));
     match twice {
-        Some((_, node)) => Err(format!("nodes names {node} twice")),
+        Some((_, node)) => Err(format!("nodes lists {node} twice")),
         None => Ok(nodes),
     }
 }
@@ -351,17 +351,17 @@ impl ProxySection {
             (_, Some(output)) if output != template => output,
             (ProxyKind::Nutcracker | ProxyKind::Netease, _) => template.clone(),
             (ProxyKind::Bdrp, _) => {
-                return Err("[proxy] output must be another file than the template: BDRP rewrites its file".to_owned());
+                return Err("[proxy] output must be a different file from the template: BDRP rewrites its file".to_owned());
             }
         };
         let clients_file = self.clients_file.map(|file| base.join(file));
         if clients_file.is_some() && self.kind != ProxyKind::Bdrp {
-            return Err("[proxy] clients-file is for bdrp: no other proxy can refuse clients".to_owned());
+            return Err("[proxy] clients-file is only for bdrp: no other proxy can refuse clients".to_owned());
         }
         let is_taken = |file: &PathBuf| [&template, &output].contains(&file) || file.ends_with(BDRP_SERVICES);
         if clients_file.as_ref().is_some_and(is_taken) {
             return Err(format!(
-                "[proxy] clients-file must be another file than template, output and '{BDRP_SERVICES}', which BDRP reads beside it"
+                "[proxy] clients-file must differ from template, output and '{BDRP_SERVICES}', which BDRP reads from the same directory"
             ));
         }
         let check = match (self.check, self.kind) {
@@ -371,14 +371,14 @@ impl ProxySection {
         };
         if !check.is_empty() && !check.iter().any(|word| word.contains(FILE_PLACEHOLDER)) {
             return Err(format!(
-                "[proxy] check needs {FILE_PLACEHOLDER}, the path of the new file"
+                "[proxy] check must contain {FILE_PLACEHOLDER}, the path of the new file"
             ));
         }
         if self.names && self.kind != ProxyKind::Nutcracker {
-            return Err("[proxy] names is for twemproxy itself: kind = \"nutcracker\"".to_owned());
+            return Err("[proxy] names requires stock twemproxy: kind = \"nutcracker\"".to_owned());
         }
         if !self.names && self.hosts.is_some() {
-            return Err("[proxy] hosts is where names stand: it needs names = true".to_owned());
+            return Err("[proxy] hosts is the file for server names: it requires names = true".to_owned());
         }
         let hosts = self
             .hosts
@@ -435,7 +435,7 @@ fn command(key: &str, words: Vec<String>) -> Result<Vec<String>, String> {
     match words.first() {
         Some(program) if !program.is_empty() => Ok(words),
         _ => Err(format!(
-            "{key} is empty: give a program and its arguments, each in its own quotes"
+            "{key} is empty: specify a program and its arguments, each as a separate string"
         )),
     }
 }

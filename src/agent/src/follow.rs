@@ -193,7 +193,7 @@ impl GroupTracker {
         match self.recorder.saved.table.check_cluster(&candidate.info.cluster) {
             Ok(()) => Ok(candidate),
             Err(foreign) => Err(format!(
-                "{foreign}: correct nodes, or set cluster = \"{}\" to follow the other cluster",
+                "{foreign}: fix the nodes setting, or set cluster = \"{}\" to track the other cluster",
                 foreign.met
             )),
         }

@@ -93,9 +93,9 @@ impl ProxyServer {
     /// Returns why this server's address must not be changed; `None` if it may be.
     pub fn fixed_reason(&self) -> Option<String> {
         self.address.starts_with('/').then(|| match &self.name {
-            Some(_) => "a Unix socket cannot follow a group".to_owned(),
+            Some(_) => "a Unix socket cannot track a group".to_owned(),
             None => format!(
-                "a Unix socket cannot follow a group (to replace it by host:port without moving its keys, add the name '{}')",
+                "a Unix socket cannot track a group (to replace it with host:port without moving its keys, add the name '{}')",
                 self.implied_name()
             ),
         })
@@ -176,7 +176,7 @@ impl Template {
                 let pool = server.pool.clone();
                 let first = lines.insert((pool.clone(), name.clone()), server.line);
                 if let Some(first) = first {
-                    let fault = format!("server '{name}' is given twice in pool '{pool}', first on line {first}");
+                    let fault = format!("server '{name}' appears twice in pool '{pool}', first on line {first}");
                     return Err(TemplateError::new(server.line, fault));
                 }
             }
@@ -266,7 +266,7 @@ impl Template {
                 (Some(reason), _) => fixed(&server.address, &reason),
                 (None, ProxyKind::Nutcracker) => Ok(edit::nutcracker(entry, server, placement)),
                 (None, ProxyKind::Bdrp) => edit::bdrp(&self.text, entry, server, placement),
-                (None, ProxyKind::Netease) => fixed(&server.ring_name(), "the proxy asks a Sentinel for it"),
+                (None, ProxyKind::Netease) => fixed(&server.ring_name(), "the proxy gets it from a Sentinel"),
             };
             edits.extend(found.map_err(|fault| TemplateError::new(server.line, fault))?);
         }
@@ -282,7 +282,7 @@ impl Template {
             Err(error) => return wrong(error.line, &error.to_string()),
         };
         if result.scan.rest != self.scan.rest || result.servers.len() != self.servers.len() {
-            return wrong(1, "other lines than servers changed");
+            return wrong(1, "lines other than servers changed");
         }
         for (index, (before, after)) in self.servers.iter().zip(&result.servers).enumerate() {
             let same_server =

@@ -44,8 +44,8 @@ pub fn open_state(config: &Config) -> anyhow::Result<(StateDir, SavedState)> {
     if let Some(cluster) = &config.cluster {
         let before = saved.table.cluster.clone();
         if saved.table.set_cluster(cluster) {
-            info!(target: "cfgserver::agent", cluster, before, "following the configured cluster");
-            dir.save(&saved).map_err(cannot("write in", &config.state_dir))?;
+            info!(target: "cfgserver::agent", cluster, before, "tracking the configured cluster");
+            dir.save(&saved).map_err(cannot("write to", &config.state_dir))?;
         }
     }
     Ok((dir, saved))

@@ -82,7 +82,7 @@ impl StateDir {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => {
                 let folder = folder.display();
-                bail!("another agent runs with state-dir {folder}: each agent needs its own");
+                bail!("another agent is running with state-dir {folder}: each agent needs its own");
             }
             Err(error) => return Err(cannot("lock", &path)(error.into())),
         }
@@ -135,7 +135,7 @@ pub fn read_state(folder: &Path) -> anyhow::Result<SavedState> {
     let state: SavedState = serde_json::from_str(&text).map_err(|error| unreadable(error.to_string()))?;
     match state.format {
         FORMAT => Ok(state),
-        other => Err(unreadable(format!("format {other} of another version"))),
+        other => Err(unreadable(format!("format {other} is from a different version"))),
     }
 }
 
@@ -332,7 +332,7 @@ mod tests {
         assert!(!is_running(folder.path()).unwrap());
         let first = StateDir::open(folder.path()).unwrap();
         let refused = StateDir::open(folder.path()).unwrap_err().to_string();
-        assert!(refused.starts_with("another agent runs with state-dir "), "{refused}");
+        assert!(refused.starts_with("another agent is running with state-dir "), "{refused}");
         assert!(is_running(folder.path()).unwrap());
         drop(first);
         assert!(!is_running(folder.path()).unwrap());

@@ -89,7 +89,7 @@ impl AgentStatus {
             faults.push("the agent is not running".to_owned());
         } else if age_ms > STALE_MS {
             faults.push(format!(
-                "the agent has written no status for {}",
+                "the agent has not updated its status for {}",
                 format_duration(age_ms)
             ));
         }
@@ -99,7 +99,7 @@ impl AgentStatus {
         let following = &self.following;
         let silent_ms = following.last_reply.map_or(0, |reply| now.0.saturating_sub(reply.0));
         match &following.node {
-            None => faults.push("no node can be followed: using the last known addresses".to_owned()),
+            None => faults.push("no usable node: using the last known addresses".to_owned()),
             Some(node) if !following.in_contact => {
                 faults.push(format!("node {node} is not in contact with a leader"));
             }
@@ -109,11 +109,11 @@ impl AgentStatus {
                     format_duration(silent_ms)
                 ));
             }
-            Some(_) if !following.complete => faults.push("not all groups were looked up yet".to_owned()),
+            Some(_) if !following.complete => faults.push("not all groups have been looked up yet".to_owned()),
             Some(_) => {}
         }
         if self.groups.is_empty() {
-            faults.push("no group is followed: no server in the proxy's file can follow one".to_owned());
+            faults.push("no group is tracked: no server in the proxy's file can track one".to_owned());
         }
         for (name, group) in &self.groups {
             match (group.missing, &group.primary) {
@@ -124,7 +124,7 @@ impl AgentStatus {
                 }
                 (false, Some(_)) if following.contradicting.contains(name) => {
                     faults.push(format!(
-                        "the node has another address for group {name} under the same version"
+                        "the node reports a different address for group {name} with the same version"
                     ));
                 }
                 (false, Some(_)) => {}
@@ -143,30 +143,30 @@ impl AgentStatus {
         if let Some(reason) = delivering.refused.as_ref().or(output.fault.as_ref()) {
             faults.push(format!("not applied: {reason}"));
         } else if !delivering.started {
-            faults.push("no addresses were applied yet".to_owned());
+            faults.push("no addresses have been applied yet".to_owned());
         } else if let Some(since) = delivering.pending_since {
             let age_ms = now.0.saturating_sub(since.0);
             faults.push(format!("a change has been pending for {}", format_duration(age_ms)));
         }
         for (name, pool) in &output.pools {
             match &pool.fault {
-                Some(fault) => faults.push(format!("pool {name} does not follow pool {}: {fault}", pool.follows)),
+                Some(fault) => faults.push(format!("pool {name} does not track pool {}: {fault}", pool.follows)),
                 None if pool.waits => faults.push(format!(
-                    "a planned change of pool {name} waits until the cluster permits a restart of the proxy"
+                    "a planned change to pool {name} is waiting for the cluster to permit a proxy restart"
                 )),
                 None => {}
             }
         }
         if let Some(fault) = &output.names_fault {
             faults.push(format!(
-                "servers have addresses instead of names, and new primaries restart the proxy: {fault}"
+                "servers use addresses instead of host names, so primary changes restart the proxy: {fault}"
             ));
         }
         for unrouted in &output.unrouted {
             let (server, address) = (&unrouted.server, &unrouted.address);
             match unrouted.why {
-                UnroutedReason::NoReplica => faults.push(format!("reads of {server} fail: it has no replica")),
-                UnroutedReason::NotApplied => faults.push(format!("{server} stays with the former primary {address}")),
+                UnroutedReason::NoReplica => faults.push(format!("reads from {server} fail: it has no replica")),
+                UnroutedReason::NotApplied => faults.push(format!("{server} still points to the old primary {address}")),
                 // It may be a Redis that the cluster is not meant to manage.
                 UnroutedReason::NoGroup => {}
             }
@@ -181,7 +181,7 @@ impl AgentStatus {
         if let Some(hook) = &output.hook {
             match &hook.fault {
                 Some(fault) => faults.push(format!("the hook failed: {fault}")),
-                None if hook.pending => faults.push("the hook has not run for the newest change yet".to_owned()),
+                None if hook.pending => faults.push("the hook has not run for the latest change yet".to_owned()),
                 None => {}
             }
         }
@@ -272,15 +272,15 @@ impl AgentStatus {
             line("restart", format!("{}{down}", when(output.restarted)));
         }
         if output.named > 0 {
-            let servers = count_with_verb(output.named as u64, "server", ["follows", "follow"]);
-            line("names", format!("{servers} without a restart"));
+            let servers = count_with_verb(output.named as u64, "server", ["is", "are"]);
+            line("names", format!("{servers} updated without a restart"));
         }
         if let [first, more @ ..] = output.other_ports.as_slice() {
             let more = match more.len() {
                 0 => String::new(),
                 count => format!(" and {count} more"),
             };
-            let why = "instances have different ports, and a primary with another one restarts the proxy";
+            let why = "instances use different ports, so a primary change to another port restarts the proxy";
             line("names", format!("{first}{more}: {why}"));
         }
         if let Some(child) = &output.child {
@@ -310,14 +310,14 @@ impl AgentStatus {
             let versions = format!("version {runs} of {}", pool.newest);
             line(
                 "pool",
-                format!("{name} follows pool {} of the cluster, {versions}", pool.follows),
+                format!("{name} tracks cluster pool {}, {versions}", pool.follows),
             );
         }
         for (pool, fault) in &self.following.pool_faults {
-            line("", format!("pool {pool}: the node does not send its topology: {fault}"));
+            line("", format!("pool {pool}: cannot get its topology from the node: {fault}"));
         }
         for server in &output.unfollowed {
-            line("", format!("{} is not followed: {}", server.server, server.reason));
+            line("", format!("{} is not tracked: {}", server.server, server.reason));
         }
         if let Some(since) = self.delivering.pending_since {
             line("pending", format!("a change, {}", ago(since)));

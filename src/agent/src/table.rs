@@ -103,7 +103,7 @@ pub enum RouteUpdate {
 
 /// Error for a node that belongs to a different cluster than the tracked one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the node belongs to cluster {met}, this agent follows {followed}")]
+#[error("the node belongs to cluster {met}, but this agent tracks {followed}")]
 pub struct WrongClusterError {
     /// The node's cluster ID.
     pub met: String,
@@ -390,7 +390,7 @@ mod tests {
         let refused = table.accept_cluster("two").unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "the node belongs to cluster two, this agent follows one"
+            "the node belongs to cluster two, but this agent tracks one"
         );
         assert_eq!(table.cluster.as_deref(), Some("one"));
     }

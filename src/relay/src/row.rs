@@ -106,7 +106,7 @@ impl JoinedRow {
     pub fn why_stopped(&self) -> String {
         match self.report.faults.first_key_value() {
             Some((server, why)) => format!("{server}: {why}"),
-            None => format!("no keeper in {} runs a relay for them", self.regions[1]),
+            None => format!("no keeper in {} is running a relay for them", self.regions[1]),
         }
     }
 
@@ -116,7 +116,7 @@ impl JoinedRow {
         let (name, undecided) = (&self.name, &self.report.undecided);
         let (first, servers) = (undecided.first()?, count(undecided.len() as u64, "server"));
         Some(format!(
-            "no region is known to have all data of {servers} ({first}). Name the pool to replace: cfgserver joined {}",
+            "no region is known to have all the data of {servers} ({first}). Choose the pool to overwrite: cfgserver joined {}",
             shell::operand_with(name, "--fill POOL")
         ))
     }

@@ -10,7 +10,7 @@ const LINKED_KEYS_MAX: usize = 16;
 
 /// Explains to operators why big keys are unsuitable for joined pools.
 pub const BIG_KEYS_REASON: &str =
-    "keys above 10,000 elements or 1 MiB, each counted once: lists, streams and strings are copied only by --big";
+    "keys over 10,000 elements or 1 MiB, each counted once: lists, streams and strings are copied only with --big";
 
 const POPS: [&str; 7] = ["LPOP", "RPOP", "LMOVE", "RPOPLPUSH", "ZPOPMIN", "ZPOPMAX", "XCLAIM"];
 
@@ -24,7 +24,7 @@ pub fn incompatibilities(items: &[StreamItem]) -> impl Iterator<Item = String> {
     };
     let resets = items.windows(2).filter(is_counter_reset);
     let resets =
-        resets.map(|_| "SET NX with INCRBY: Redis drops the NX, so one region's count replaces the other's".to_owned());
+        resets.map(|_| "SET NX with INCRBY: Redis drops the NX, so one region's count overwrites the other's".to_owned());
     items.iter().filter_map(incompatibility).chain(resets)
 }
 
@@ -32,13 +32,13 @@ fn incompatibility(item: &StreamItem) -> Option<String> {
     let write = match item {
         StreamItem::Write(write) | StreamItem::PartialWrite(write, ..) => write,
         StreamItem::Unsupported(name) if name == "SELECT" => {
-            return Some("other databases than 0: they are not passed on".to_owned());
+            return Some("databases other than 0: not relayed".to_owned());
         }
         StreamItem::Unsupported(name) if name.eq_ignore_ascii_case(b"FUNCTION") => {
-            return Some("FUNCTION: it is not passed on".to_owned());
+            return Some("FUNCTION: not relayed".to_owned());
         }
         StreamItem::Emptied => {
-            return Some("FLUSHALL: the region is filled again from the other one; --flush empties both".to_owned());
+            return Some("FLUSHALL: the region is resynced from the other one; use --flush to empty both".to_owned());
         }
         _ => return None,
     };
@@ -47,19 +47,19 @@ fn incompatibility(item: &StreamItem) -> Option<String> {
     Some(match write.reach {
         _ if write.args.len() > ARGS_MAX && write.split_by_arg_limit().is_none() => {
             format!(
-                "{} with more than {ARGS_MAX} words: only the region that decides keeps it",
+                "{} with more than {ARGS_MAX} arguments: only the authoritative region keeps it",
                 name()
             )
         }
-        _ if write.is("SET") && has_nx() => "SET NX: it succeeds in both regions".to_owned(),
+        _ if write.is("SET") && has_nx() => "SET NX: can succeed in both regions".to_owned(),
         _ if ["SETNX", "MSETNX", "HSETNX"].iter().any(|name| write.is(name)) => {
-            format!("{}: it succeeds in both regions", name())
+            format!("{}: can succeed in both regions", name())
         }
-        _ if POPS.iter().any(|name| write.is(name)) => format!("{}: an element can be lost, or taken twice", name()),
-        _ if write.is("XADD") => "XADD: an entry is lost if the other region has a later id".to_owned(),
-        WriteDependency::Unknown => format!("{}: its keys are copied each time", name()),
+        _ if POPS.iter().any(|name| write.is(name)) => format!("{}: an element can be lost or consumed twice", name()),
+        _ if write.is("XADD") => "XADD: an entry is lost if the other region has a higher ID".to_owned(),
+        WriteDependency::Unknown => format!("{}: its keys are copied on every call", name()),
         WriteDependency::Linked if write.touches.len() > LINKED_KEYS_MAX => {
-            format!("{} with many keys: a conflict copies all", name())
+            format!("{} with many keys: a conflict copies all of them", name())
         }
         _ => return None,
     })

@@ -59,7 +59,7 @@ pub(super) struct PoolsSection {
 #[derive(Debug, Deserialize)]
 #[serde(
     untagged,
-    expecting = "the name of a pool of the cluster, false, or { pool = \"NAME\", reads = true }"
+    expecting = "the name of a pool in the cluster, false, or { pool = \"NAME\", reads = true }"
 )]
 enum PoolSetting {
     Switch(bool),
@@ -85,9 +85,9 @@ impl PoolsSection {
             Some(PoolSetting::Name(word)) => match word.trim().to_ascii_lowercase().as_str() {
                 "yes" => false,
                 "no" => true,
-                _ => return Err(format!("[pools] follow is yes or no, not '{word}'")),
+                _ => return Err(format!("[pools] follow must be yes or no, not '{word}'")),
             },
-            Some(PoolSetting::Reads(_)) => return Err("[pools] follow is yes or no".to_owned()),
+            Some(PoolSetting::Reads(_)) => return Err("[pools] follow must be yes or no".to_owned()),
         };
         let (mut names, mut reads) = (BTreeMap::new(), BTreeMap::new());
         for (pool, name) in self.names {
@@ -103,7 +103,7 @@ impl PoolsSection {
                         };
                         reads.insert(pool.clone(), without_replica);
                     } else if section.or_primary {
-                        return Err(format!("[pools] {pool}: or-primary needs reads = true"));
+                        return Err(format!("[pools] {pool}: or-primary requires reads = true"));
                     }
                     Some(checked_name(&pool, section.pool)?)
                 }

@@ -112,17 +112,17 @@ refresh-ms = 10000
 
 #[test]
 fn names_are_for_twemproxy_alone() {
-    refused(&[BDRP, "names = true\n"], "names is for twemproxy itself");
-    refused(&[PROXY, "hosts = \"/etc/hosts\"\n"], "it needs names = true");
+    refused(&[BDRP, "names = true\n"], "names requires stock twemproxy");
+    refused(&[PROXY, "hosts = \"/etc/hosts\"\n"], "it requires names = true");
     refused(
         &[PROXY, "[pools]\nread = { pool = \"x\", or-primary = true }\n"],
-        "or-primary needs reads = true",
+        "or-primary requires reads = true",
     );
 }
 
 #[test]
 fn a_user_needs_a_password() {
-    refused(&["user = \"proxy-agent\"\n", HOOK], "user needs password-file");
+    refused(&["user = \"proxy-agent\"\n", HOOK], "user requires password-file");
     refused(&["tls = true\n", HOOK], "tls needs tls-ca-cert-file");
     let config = parse(&["password-file = \"secret\"\n", HOOK]).unwrap();
     assert_eq!(config.password_file.unwrap(), Path::new("/etc/agent/secret"));
@@ -177,7 +177,7 @@ fn letter_case_and_underscores_in_keys_make_no_difference() {
     );
     refused(
         &["state-dir = \"a\"\nState_Dir = \"b\"\n", HOOK],
-        "line 3: state-dir is given twice",
+        "line 3: state-dir is set twice",
     );
     refused(
         &[HOOK, "timeout-ms = \"soon\"\n"],
@@ -212,27 +212,27 @@ fn the_encoding_of_the_file_makes_no_difference() {
 
 #[test]
 fn contradictions_are_refused() {
-    refused(&[], "nothing to do: give [proxy], [hook] or both");
-    refused(&["[hook]\ncommand = [\"x\"]\n"], "[hook] groups is needed");
+    refused(&[], "nothing to do: configure [proxy], [hook] or both");
+    refused(&["[hook]\ncommand = [\"x\"]\n"], "[hook] groups is required");
     refused(&["[hook]\ncommand = []\ngroups = [\"g\"]\n"], "[hook] command is empty");
     refused(&["[hook]\ncommand = [\"x\"]\ngroups = []\n"], "[hook] groups is empty");
-    refused(&["[groups]\na = \"b\"\n", HOOK], "it needs [proxy]");
+    refused(&["[groups]\na = \"b\"\n", HOOK], "requires [proxy]");
     refused(&["cluster = \"\"\n", HOOK], "cluster is empty");
     refused(&[PROXY, "run = [\"x\"]\n"], "takes either restart or run");
     refused(&[&PROXY.replace("restart", "check")], "needs restart");
     refused(&[&PROXY.replace("[\"r\"]", "[]")], "[proxy] restart is empty");
-    refused(&[PROXY, "check = [\"nutcracker\", \"-t\"]\n"], "check needs {file}");
+    refused(&[PROXY, "check = [\"nutcracker\", \"-t\"]\n"], "check must contain {file}");
     refused(&[PROXY, "stats = \"22223\"\n"], "stats: '22223' is not HOST:PORT");
     refused(
         &[&BDRP.replace("output = \"live.yml\"\n", "")],
-        "another file than the template",
+        "a different file from the template",
     );
-    refused(&[&BDRP.replace("live.yml", "n.yml")], "another file than the template");
-    refused(&[PROXY, "clients-file = \"c\"\n"], "clients-file is for bdrp");
+    refused(&[&BDRP.replace("live.yml", "n.yml")], "a different file from the template");
+    refused(&[PROXY, "clients-file = \"c\"\n"], "clients-file is only for bdrp");
     for taken in ["n.yml", "live.yml", "lists/bns"] {
         refused(
             &[BDRP, &format!("clients-file = \"{taken}\"\n")],
-            "clients-file must be another file",
+            "clients-file must differ",
         );
     }
     refused(
@@ -240,7 +240,7 @@ fn contradictions_are_refused() {
         "must not be smaller",
     );
     let twice = Config::parse(&format!("nodes = [\"a:1\", \"A:1\"]\n{HOOK}"), Path::new("x")).unwrap_err();
-    assert_eq!(twice.to_string(), "x: nodes names a:1 twice");
+    assert_eq!(twice.to_string(), "x: nodes lists a:1 twice");
     let none = Config::parse(&format!("nodes = []\n{HOOK}"), Path::new("x")).unwrap_err();
     assert!(none.to_string().starts_with("x: nodes is empty"));
 }

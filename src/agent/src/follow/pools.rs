@@ -73,7 +73,7 @@ pub(super) async fn query_pool(
     let Some(own) = sides.pools.get(region).map(PoolName::as_str) else {
         let regions = Vec::from_iter(sides.pools.into_keys()).join(" and ");
         return Ok(Err(format!(
-            "{pool} are joined pools in {regions}, and this host is in neither: set region in the agent's file"
+            "{pool} refers to joined pools in {regions}, but this host is in neither region: set region in the agent's configuration"
         )));
     };
     Ok(read(
@@ -105,7 +105,7 @@ fn read_topology(pool: &str, cluster: &str, home: &ProxyLocation, reply: &Reply)
         }
         Reply::Error(text) => return Ok(PoolReply::Refused(printable(text))),
         Reply::Bulk(bytes) => {
-            serde_json::from_slice(bytes).map_err(|_| ReplyError::Malformed("the topology of a pool cannot be read"))?
+            serde_json::from_slice(bytes).map_err(|_| ReplyError::Malformed("cannot parse the topology of a pool"))?
         }
         _ => return Err(ReplyError::Malformed("the reply to CFG TOPOLOGY is not text")),
     };
@@ -115,11 +115,11 @@ fn read_topology(pool: &str, cluster: &str, home: &ProxyLocation, reply: &Reply)
     };
     if document.cluster != cluster {
         return Err(ReplyError::Malformed(
-            "the topology of a pool is that of another cluster",
+            "the topology of a pool belongs to another cluster",
         ));
     }
     if document.pool != pool || document.servers.is_empty() {
-        return Err(ReplyError::Malformed("the reply to CFG TOPOLOGY is about another pool"));
+        return Err(ReplyError::Malformed("the reply to CFG TOPOLOGY is for a different pool"));
     }
     Ok(PoolReply::New(Box::new(document)))
 }

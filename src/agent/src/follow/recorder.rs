@@ -117,7 +117,7 @@ impl Recorder {
     /// Records that the agent is leaving the node for one that is in contact with a leader.
     pub(super) fn changing_node(&mut self) {
         let node = self.status.node.take();
-        info!(target: "cfgserver::agent", node, "leaving the node: another one is in contact with a leader");
+        info!(target: "cfgserver::agent", node, "switching to another node that is in contact with a leader");
         self.clear_node();
     }
 
@@ -139,7 +139,7 @@ impl Recorder {
     pub(super) fn node_unusable(&mut self, node: &str, fault: String) {
         let known = self.status.faults.get(node);
         if known.is_none_or(|known| known.reason != fault) {
-            warn!(target: "cfgserver::agent", node, fault, "cannot follow the node");
+            warn!(target: "cfgserver::agent", node, fault, "cannot use the node");
         }
         self.set_fault(node, fault);
         self.publish_status();
@@ -153,7 +153,7 @@ impl Recorder {
     pub(super) fn no_node(&mut self) {
         if !std::mem::replace(&mut self.no_node_logged, true) {
             let groups = self.saved.table.routes.len();
-            warn!(target: "cfgserver::agent", groups, "no node can be followed, keeping the last known addresses");
+            warn!(target: "cfgserver::agent", groups, "no usable node, keeping the last known addresses");
         }
     }
 
@@ -162,7 +162,7 @@ impl Recorder {
         let (to, version) = (route.primary, route.version);
         let learned = self.saved.table.update_route(group, route);
         if self.status.missing.remove(group) {
-            info!(target: "cfgserver::agent", group, "the cluster has the group now");
+            info!(target: "cfgserver::agent", group, "the group now exists in the cluster");
         }
         if !matches!(learned, RouteUpdate::Older { .. }) && self.status.behind.remove(group) {
             info!(target: "cfgserver::agent", group, version, "the node caught up");
@@ -188,7 +188,7 @@ impl Recorder {
                 if self.status.behind.insert(group.to_owned()) {
                     warn!(
                         target: "cfgserver::agent", group, at = %to, version, known,
-                        "ignored a reply with an older version than the known one"
+                        "ignored a reply with an outdated version"
                     );
                 }
             }
@@ -196,7 +196,7 @@ impl Recorder {
                 if self.status.contradicting.insert(group.to_owned()) {
                     error!(
                         target: "cfgserver::agent", group, at = %to, version, %known,
-                        "ignored a reply with another address under the known version"
+                        "ignored a reply with a different address for the same version"
                     );
                 }
             }
@@ -225,7 +225,7 @@ impl Recorder {
             Ok(PoolReply::Missing) => {
                 // A proxy that follows it keeps the last topology.
                 if self.saved.table.pools.remove(pool).is_some() {
-                    warn!(target: "cfgserver::agent", pool, "the cluster does not have the pool any more");
+                    warn!(target: "cfgserver::agent", pool, "the pool no longer exists in the cluster");
                 }
                 None
             }
@@ -235,7 +235,7 @@ impl Recorder {
             None => _ = self.status.pool_faults.remove(pool),
             Some(fault) if self.status.pool_faults.get(pool) == Some(&fault) => {}
             Some(fault) => {
-                warn!(target: "cfgserver::agent", pool, fault, "the node does not send the topology of the pool");
+                warn!(target: "cfgserver::agent", pool, fault, "cannot get the topology of the pool from the node");
                 self.status.pool_faults.insert(pool.to_owned(), fault);
             }
         }
@@ -248,7 +248,7 @@ impl Recorder {
         if self.status.missing.insert(group.to_owned()) {
             let known = self.saved.table.routes.get(group);
             let known = known.map(|route| route.primary.to_string());
-            warn!(target: "cfgserver::agent", group, known, "the cluster does not have the group");
+            warn!(target: "cfgserver::agent", group, known, "the group does not exist in the cluster");
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) fn read_group(name: &str, reply: &Reply) -> Result<Option<Route>, Rep
     let fields = Fields::parse(reply)?;
     if fields.get("name") != Some(name) {
         return Err(ReplyError::Malformed(
-            "the reply to SENTINEL MASTER is about another group",
+            "the reply to SENTINEL MASTER is for a different group",
         ));
     }
     let version = fields.get("group-version");
@@ -65,7 +65,7 @@ pub(super) fn read_group(name: &str, reply: &Reply) -> Result<Option<Route>, Rep
         .parse()
         .ok()
         .filter(|version| *version > 0)
-        .ok_or(ReplyError::Malformed("a group-version is not a number from 1 on"))?;
+        .ok_or(ReplyError::Malformed("a group-version is not a positive integer"))?;
     Ok(Some(Route {
         primary: address(&fields).ok_or(ReplyError::Malformed("a primary has no valid address"))?,
         version,
@@ -180,7 +180,7 @@ pub(super) enum SubscriptionMessage {
 }
 
 pub(super) fn read_message(frame: &Reply) -> Result<SubscriptionMessage, ReplyError> {
-    const MALFORMED: ReplyError = ReplyError::Malformed("the subscription sent something else than a message");
+    const MALFORMED: ReplyError = ReplyError::Malformed("received something other than a message on the subscription");
     let parts = match frame {
         Reply::Array(parts) => parts.as_slice(),
         Reply::Error(text) => return Err(classify_error(text)),

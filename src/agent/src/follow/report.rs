@@ -124,7 +124,7 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
                     if lacks_login && !std::mem::replace(&mut is_warned, true) {
                         warn!(
                             target: "cfgserver::agent", node, fault,
-                            "report refused: planned work will not wait for this proxy until its agent may log in"
+                            "report refused: maintenance operations will not wait for this proxy until its agent is authorized"
                         );
                     }
                     debug!(target: "cfgserver::agent", node, fault, "report refused");
@@ -192,7 +192,7 @@ async fn forget(connector: &Connector, node: &str, proxy: impl FnOnce(LocalAddre
     let reply = tokio::time::timeout(DEREGISTER_TIMEOUT, send(connector, node, request)).await;
     let is_done = matches!(reply, Ok(Ok(Reply::Simple(_))));
     if !is_done {
-        debug!(target: "cfgserver::agent", node, "the cluster does not know that the proxy has ended");
+        debug!(target: "cfgserver::agent", node, "could not notify the cluster that the proxy has exited");
     }
     is_done
 }

@@ -199,7 +199,7 @@ impl<'f> Session<'f> {
     /// Checks that the node is still ready and still belongs to the expected cluster.
     fn check(&self, info: &NodeInfo) -> Result<(), String> {
         if !info.ready {
-            return Err("the node is not ready any more".to_owned());
+            return Err("the node is no longer ready".to_owned());
         }
         let checked = self.follower.recorder.saved.table.check_cluster(&info.cluster);
         checked.map_err(|foreign| foreign.to_string())
@@ -340,7 +340,7 @@ async fn subscribe(
     let mut subscription = connector.open(&requests.peer()?.to_string(), HANDSHAKE_TIMEOUT).await?;
     let second = subscription.node_info(HANDSHAKE_TIMEOUT).await?;
     if (second.id, &second.cluster) != (info.id, &info.cluster) {
-        return Err("the address leads to more than one node".to_owned());
+        return Err("the address points to more than one node".to_owned());
     }
     let subscribing = async {
         if let Some(refusal) = add_channels(&mut subscription, channels).await? {
@@ -355,6 +355,6 @@ async fn subscribe(
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, subscribing).await {
         Ok(Ok(())) => Ok(subscription),
         Ok(Err(fault)) => Err(fault),
-        Err(_) => Err(format!("no subscription within {} ms", HANDSHAKE_TIMEOUT.as_millis())),
+        Err(_) => Err(format!("could not subscribe within {} ms", HANDSHAKE_TIMEOUT.as_millis())),
     }
 }

@@ -75,7 +75,7 @@ async fn followed_pools(
     }
     let table = query_pools(config, &needed).await.unwrap_or_else(|fault| {
         lines.push(format!(
-            "{path}: its pools are not compared with the cluster's: {fault}"
+            "{path}: cannot compare its pools with the cluster's: {fault}"
         ));
         RoutingTable::default()
     });
@@ -85,8 +85,8 @@ async fn followed_pools(
     for (name, pool) in pools.status() {
         let (follows, version) = (pool.follows, pool.newest);
         lines.push(match pool.fault {
-            None => format!("{path}: pool {name} follows pool {follows} of the cluster, version {version}"),
-            Some(fault) => format!("{path}: pool {name} does not follow pool {follows} of the cluster: {fault}"),
+            None => format!("{path}: pool {name} tracks cluster pool {follows}, version {version}"),
+            Some(fault) => format!("{path}: pool {name} does not track cluster pool {follows}: {fault}"),
         });
         let remark = pools.reads_remark(&name);
         lines.extend(remark.map(|remark| format!("{path}: pool {name}: {remark}")));
@@ -169,12 +169,12 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
                     let address = &server.address;
                     lines.push(match known.as_ref().and_then(|known| owner_of(server, known, &hosts)) {
                         None => format!(
-                            "{path}{line}: {name} follows nothing: the cluster has no group {group}, and none with an instance at \
-                             {address}. Name its group in [groups]: \"{name}\" = \"GROUP\""
+                            "{path}{line}: {name} tracks no group: the cluster has no group {group} and no group with an instance \
+                             at {address}. Set its group in [groups]: \"{name}\" = \"GROUP\""
                         ),
                         Some(owner) => format!(
-                            "{path}{line}: {name} follows nothing: {address} is a replica of group {owner}. To follow it: \
-                             \"{name}\" = \"{owner}\" in [groups]. If the pool is for reads: for-reads = [\"{}\"] in [pools]",
+                            "{path}{line}: {name} tracks no group: {address} is a replica in group {owner}. To track that group: \
+                             \"{name}\" = \"{owner}\" in [groups]. If this is a read pool: for-reads = [\"{}\"] in [pools]",
                             server.pool
                         ),
                     });
@@ -191,7 +191,7 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
                     Some(ReadFallback::Primary) => " for reads, and for writes while it has no replica",
                 };
                 lines.push(format!(
-                    "{path}{line}: {name} follows group {group}{reads}{way}{condition}"
+                    "{path}{line}: {name} tracks group {group}{reads}{way}{condition}"
                 ));
             }
         }
@@ -209,17 +209,17 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
                 false => "Set it to false",
             };
             lines.push(format!(
-                "{path}: pool {pool} has auto_eject_hosts: when a server fails, this proxy moves its keys by itself. {consequence}"
+                "{path}: pool {pool} has auto_eject_hosts: when a server fails, this proxy remaps its keys on its own. {consequence}"
             ));
         }
         for UntrackedServer { server, reason } in &resolved.untracked {
-            lines.push(format!("{path}: {server} is not followed: {reason}"));
+            lines.push(format!("{path}: {server} is not tracked: {reason}"));
         }
     }
     let hook = config.hook.as_ref();
     match hook.and_then(|hook| hook.groups.as_ref()) {
         Some(groups) => lines.extend(groups.iter().map(|group| format!("hook: runs for group {group}"))),
-        None if hook.is_some() => lines.push("hook: runs for the groups of the proxy's file".to_owned()),
+        None if hook.is_some() => lines.push("hook: runs for the groups in the proxy's file".to_owned()),
         None => {}
     }
     Ok(MappingReport {

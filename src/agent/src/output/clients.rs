@@ -57,7 +57,7 @@ impl BdrpAllowlist {
             }
         };
         if let Some(fault) = fault.as_ref().filter(|fault| self.fault.as_ref() != Some(fault)) {
-            warn!(target: "cfgserver::agent", fault, "the proxy does not serve the clients of the fleet file");
+            warn!(target: "cfgserver::agent", fault, "cannot apply the client allowlist from the fleet file to the proxy");
         }
         self.fault = fault;
     }
@@ -69,7 +69,7 @@ impl BdrpAllowlist {
 }
 
 fn stays(file: &Path, fault: &str) -> String {
-    format!("{} stays as it is: {fault}", file.display())
+    format!("{} is left unchanged: {fault}", file.display())
 }
 
 /// Returns the clients shared by all pools of the process. Fails if a pool tracks no cluster pool,
@@ -79,13 +79,13 @@ fn common(pools: Result<Vec<&TrackedTopology>, String>) -> Result<&PoolAllowlist
     let first = *pools.first().ok_or("the proxy's file has no pool")?;
     if let Some(other) = pools.iter().find(|other| other.clients != first.clients) {
         return Err(format!(
-            "the pools {} and {} have different clients in the fleet file, and BDRP has one list for all pools of a process",
+            "pools {} and {} have different clients in the fleet file, but BDRP has one list for all pools of a process",
             first.pool, other.pool
         ));
     }
     if first.clients.is_empty() {
         return Err(format!(
-            "pool {} has no clients in the fleet file. If BDRP is to serve everybody: start it without -w, and remove clients-file",
+            "pool {} has no clients in the fleet file. To let BDRP accept all clients, start it without -w and remove clients-file",
             first.pool
         ));
     }
@@ -122,8 +122,8 @@ fn write(file: &Path, clients: &PoolAllowlist, model: &Path) -> Result<(), Strin
         set_later_date(new.path(), file)?;
         new.install()
     };
-    replace().map_err(|error: io::Error| format!("cannot write it: {error}"))?;
-    info!(target: "cfgserver::agent", file = %file.display(), clients = text.lines().count() - 1, "clients written");
+    replace().map_err(|error: io::Error| format!("cannot write the file: {error}"))?;
+    info!(target: "cfgserver::agent", file = %file.display(), clients = text.lines().count() - 1, "client allowlist written");
     Ok(())
 }
 
@@ -146,14 +146,14 @@ pub(super) fn remarks(proxy: &ProxyConfig, pools: Result<Vec<&TrackedTopology>, 
             return Vec::new();
         };
         let why = match proxy.kind {
-            ProxyKind::Bdrp => "clients-file in [proxy] is missing, and the option -w of BDRP with that path",
+            ProxyKind::Bdrp => "it requires clients-file in [proxy], and BDRP's -w option with the same path",
             ProxyKind::Nutcracker | ProxyKind::Netease => "only BDRP can refuse clients",
         };
-        return vec![format!("the clients of pool {} protect nothing here: {why}", pool.pool)];
+        return vec![format!("the client allowlist of pool {} is not enforced here: {why}", pool.pool)];
     };
     let shown = file.display();
     let mut remarks = vec![match common(pools) {
-        Ok(clients) => format!("{shown} gets {}", count(clients.addresses().len() as u64, "client")),
+        Ok(clients) => format!("{shown} will list {}", count(clients.addresses().len() as u64, "client")),
         Err(fault) => stays(file, &fault),
     }];
     let name = file.file_name().map(|name| name.to_string_lossy());
@@ -161,7 +161,7 @@ pub(super) fn remarks(proxy: &ProxyConfig, pools: Result<Vec<&TrackedTopology>, 
         && !words.iter().any(|word| word.contains(name.as_ref()))
     {
         remarks.push(format!(
-            "run lacks \"-w\", \"{shown}\": without it BDRP serves everybody"
+            "run is missing \"-w\", \"{shown}\": without it BDRP accepts all clients"
         ));
     }
     remarks

@@ -102,7 +102,7 @@ impl CommandRunner {
         let fault = match status {
             Some(Ok(status)) if status.success() => return Ok(output.text()),
             Some(Ok(status)) => describe(status),
-            Some(Err(error)) => format!("was lost: {error}"),
+            Some(Err(error)) => format!("could not be waited for: {error}"),
             None => format!("took longer than {} ms and was killed", job.timeout.as_millis()),
         };
         Err(match output.text() {

@@ -191,7 +191,7 @@ impl FormerPrimaryState {
         let before = formers.len();
         formers.retain(|_, (_, since)| now.since(*since) < WATCH_WINDOW_MS);
         if formers.len() < before && !was_seen {
-            warn!(target: "cfgserver::agent", "the connections of the proxy cannot be seen, restarting it");
+            warn!(target: "cfgserver::agent", "cannot inspect the proxy's connections, restarting it");
             *lock(&self.must_restart) = Some(RestartReason::Unseen);
         }
     }
@@ -245,13 +245,13 @@ impl FormerPrimaryState {
                 }
                 Some(KillOutcome::Some(connections)) => {
                     if *connections > 0 {
-                        info!(target: "cfgserver::agent", %address, connections, "connections to a former primary closed");
+                        info!(target: "cfgserver::agent", %address, connections, "closed connections to an old primary");
                     }
                     // A primary that hung may answer late, and has closed the connections all the same.
                     let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;
                     is_futile.then(|| match connections {
-                        0 => (RestartReason::Open, "it does not know the connections".to_owned()),
-                        _ => (RestartReason::Reopened, "they are opened again and again".to_owned()),
+                        0 => (RestartReason::Open, "the old primary does not recognize the connections".to_owned()),
+                        _ => (RestartReason::Reopened, "the connections keep being reopened".to_owned()),
                     })
                 }
                 Some(KillOutcome::Refused(why)) => Some((RestartReason::Open, why.clone())),
@@ -259,7 +259,7 @@ impl FormerPrimaryState {
                 // Its next request ends an idle connection.
                 Some(KillOutcome::Unreachable) => {
                     let left = open.get(&address).map_or(0, BTreeSet::len);
-                    let why = || format!("it hangs, and {left} connections to it are left");
+                    let why = || format!("the old primary is not responding, and {left} connections to it remain");
                     former
                         .method
                         .restarts_for_hung(left)
@@ -267,7 +267,7 @@ impl FormerPrimaryState {
                 }
             };
             if let Some((stay, why)) = why.filter(|_| known.remove(&address).is_some()) {
-                warn!(target: "cfgserver::agent", %address, why, "the proxy stays connected to a former primary, restarting it");
+                warn!(target: "cfgserver::agent", %address, why, "the proxy is still connected to an old primary, restarting it");
                 let mut must_restart = lock(&self.must_restart);
                 *must_restart = (*must_restart).max(Some(stay));
             }

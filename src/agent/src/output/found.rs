@@ -84,7 +84,7 @@ impl DiscoveredGroups {
             };
             let Some(group) = group else { continue };
             if before.is_none() {
-                info!(target: "cfgserver::agent", server = full, address = server.address, group, "group found by the address");
+                info!(target: "cfgserver::agent", server = full, address = server.address, group, "group found by address");
             }
             let found = DiscoveredGroup {
                 server: server.ring_name(),

@@ -58,7 +58,7 @@ impl Liveness {
         let is_hanging = self.hangs.load(Ordering::Relaxed);
         is_hanging.then(|| {
             format!(
-                "the proxy runs, and does not reply to clients at {}",
+                "the proxy is running but not responding to clients at {}",
                 lock(&self.listen)
             )
         })
@@ -76,8 +76,8 @@ impl Liveness {
             let hangs = unanswered >= UNANSWERED_MAX;
             if self.hangs.swap(hangs, Ordering::Relaxed) != hangs {
                 match hangs {
-                    true => warn!(target: "cfgserver::agent", listen, "the proxy does not reply to clients"),
-                    false => info!(target: "cfgserver::agent", listen, "the proxy replies to clients again"),
+                    true => warn!(target: "cfgserver::agent", listen, "the proxy is not responding to clients"),
+                    false => info!(target: "cfgserver::agent", listen, "the proxy is responding to clients again"),
                 }
                 changed.notify_one();
             }

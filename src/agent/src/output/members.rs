@@ -155,7 +155,7 @@ pub(super) fn condition(server: &ProxyServer) -> String {
 fn hint(server: &ProxyServer) -> String {
     let name = server.ring_name();
     let full_name = full_name(server);
-    format!("other pools have a server {name} too (to set its group: \"{full_name}\" = \"GROUP\" in [groups])")
+    format!("other pools also have a server {name} (to set its group: \"{full_name}\" = \"GROUP\" in [groups])")
 }
 
 /// Returns the pools whose servers are all currently replicas, as far as `table` lists the members.
@@ -205,8 +205,8 @@ fn member(server: &ProxyServer, group: &str, table: &RoutingTable, hosts: &Resol
 /// Returns advice on how to declare a replica-only pool as a read pool.
 pub(super) fn advice(pool: &str) -> String {
     format!(
-        "all servers of pool {pool} are replicas at present, and get the addresses of their primaries. If the pool is for reads, \
-         write for-reads = [\"{pool}\"] into [pools]"
+        "all servers of pool {pool} are currently replicas and will be pointed at their primaries. If this is a read pool, add \
+         for-reads = [\"{pool}\"] to [pools]"
     )
 }
 

@@ -126,7 +126,7 @@ impl HostsBlock {
             .as_ref()
             .is_some_and(|written| found != self.block(written).as_bytes())
         {
-            warn!(target: "cfgserver::agent", file = %path, "another program has changed the names of servers: they are put back");
+            warn!(target: "cfgserver::agent", file = %path, "another program changed the server host names, restoring them");
             self.was_edited |= !found.is_empty();
         }
         replace(&file, &old, &new).map_err(failed)?;
@@ -149,7 +149,7 @@ impl HostsBlock {
         let old = read_whole(&file)?;
         let HostsParts { before, after, .. } = self.split(&old);
         replace(&file, &old, &[before, after].concat())?;
-        info!(target: "cfgserver::agent", file = %self.path.display(), "names of servers removed");
+        info!(target: "cfgserver::agent", file = %self.path.display(), "server host names removed");
         Ok(())
     }
 
@@ -224,7 +224,7 @@ struct HostsParts {
 /// Reads the whole file. An oversized file is an error rather than truncated.
 fn read_whole(mut file: &File) -> io::Result<Vec<u8>> {
     if file.metadata()?.len() > BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 8 MiB"));
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file is larger than 8 MiB"));
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
@@ -262,7 +262,7 @@ pub(super) fn lookup_fault(path: &Path) -> Option<String> {
     let mut lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
     let sources = lines.find_map(|line| line.trim_start().strip_prefix("hosts:"))?;
     let first = sources.split_whitespace().next().unwrap_or_default();
-    (first != "files").then(|| format!("{} has '{first}' before 'files' in its line 'hosts:'", path.display()))
+    (first != "files").then(|| format!("{} has '{first}' before 'files' in its 'hosts:' line", path.display()))
 }
 
 /// Returns an error message if a name does not resolve to its address in the hosts file. A cache
@@ -272,7 +272,7 @@ pub(super) async fn cache_fault(meanings: HostEntries) -> Option<String> {
         let found = net::resolve(name.clone(), LOOKUP_TIMEOUT).await.ok()?;
         let other = found.first().filter(|_| !found.contains(&ip))?;
         Some(format!(
-            "a cache still has {other} for {name}: for nscd, set 'check-files hosts yes' or 'enable-cache hosts no'"
+            "a cache still resolves {name} to {other}: for nscd, set 'check-files hosts yes' or 'enable-cache hosts no'"
         ))
     };
     let faults = join_all(meanings.into_iter().map(look_up)).await;
@@ -420,7 +420,7 @@ mod tests {
         // The lookup has a short limit, and the machine may be busy.
         for _ in 0..50 {
             if let Some(fault) = fault([10, 1, 0, 7]).await {
-                return assert!(fault.contains(" for localhost: for nscd"), "{fault}");
+                return assert!(fault.contains("resolves localhost to "), "{fault}");
             }
         }
         panic!("the address is not compared");

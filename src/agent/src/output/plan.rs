@@ -138,7 +138,7 @@ impl ServerGroups {
         }
         let unknown = unused.into_iter().map(|key| UntrackedServer {
             server: key.clone(),
-            reason: "[groups] names it, but the file has no such server".to_owned(),
+            reason: "it is listed in [groups], but the file has no such server".to_owned(),
         });
         found.untracked.extend(unknown);
         found

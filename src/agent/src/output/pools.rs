@@ -142,7 +142,7 @@ impl TrackedPools {
             if let Some(TopologyBlocker::Fault(fault)) = hold {
                 entry.fault = Some(fault);
                 if self.status.get(pool).is_none_or(|known| known.fault != entry.fault) {
-                    warn!(target: "cfgserver::agent", pool, fault = entry.fault, "the pool does not follow the cluster's");
+                    warn!(target: "cfgserver::agent", pool, fault = entry.fault, "the pool does not track the cluster's pool");
                 }
             }
             status.insert(pool.to_owned(), entry);
@@ -206,7 +206,7 @@ impl TrackedPools {
             self.saved.restart_pending = true;
         }
         if followed.is_none() || !is_same_file {
-            info!(target: "cfgserver::agent", pool, follows = newest.pool, version = newest.version, "pool changes");
+            info!(target: "cfgserver::agent", pool, follows = newest.pool, version = newest.version, "updating the pool");
         }
         let former = self.saved.pools.insert(pool.to_owned(), newest.clone());
         let region = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.region.clone());
@@ -252,7 +252,7 @@ impl TrackedPools {
         match odd.filter(|_| self.kind == ProxyKind::Netease) {
             None => Ok(()),
             Some(server) => Err(format!(
-                "NetEase's proxy places keys by the names of groups, all with weight 1, but server {} has group {} and weight {}",
+                "NetEase's proxy places keys by group name, all with weight 1, but server {} has group {} and weight {}",
                 server.name, server.group, server.weight
             )),
         }
@@ -265,7 +265,7 @@ impl TrackedPools {
         match part.filter(|_| self.kind != ProxyKind::Nutcracker) {
             None => Ok(()),
             Some(part) => Err(format!(
-                "server {} shares the keys of another one (part-of), which only twemproxy can do",
+                "server {} shares the keys of another server (part-of), which only twemproxy supports",
                 part.name
             )),
         }
@@ -288,7 +288,7 @@ impl TrackedPools {
         let document = |pool: &str| {
             let newest = || table.pools.get(self.names.tracked_pool(pool)?).map(AsRef::as_ref);
             let known = self.saved.pools.get(pool).or_else(newest);
-            known.ok_or_else(|| format!("pool {pool} does not follow the cluster's"))
+            known.ok_or_else(|| format!("pool {pool} does not track a cluster pool"))
         };
         source.pools().map(document).collect()
     }
@@ -329,8 +329,8 @@ impl TrackedPools {
         let reads = self.saved.pools.get(pool)?.reads.as_ref()?;
         let region = reads.region.as_ref().filter(|_| self.kind == ProxyKind::Bdrp)?;
         Some(match region.as_str() {
-            "" => "reads go to all regions, because that of this host is unknown: set region in agent.toml".to_owned(),
-            region => format!("reads go to replicas in region {region}, or to others where it has none"),
+            "" => "reads go to all regions because the region of this host is unknown: set region in agent.toml".to_owned(),
+            region => format!("reads go to replicas in region {region}, or to other regions if it has none"),
         })
     }
 
@@ -450,20 +450,20 @@ pub(super) fn check_key_moves(
             _ => None,
         };
         let address = address.unwrap_or_default();
-        reasons.push(format!("server {}{address} is in none of its groups", server.name));
+        reasons.push(format!("server {}{address} is not in any of the pool's groups", server.name));
     }
     if share.is_zero() && present.rules.hash_tag == wanted.rules.hash_tag {
         return Ok(());
     }
     if reasons.is_empty() {
-        reasons.push("its servers have other names, weights or groups".to_owned());
+        reasons.push("its servers have different names, weights or groups".to_owned());
     }
     let share = match share.is_zero() {
         true => "the keys with a hash tag".to_owned(),
         false => format!("{share} of its keys"),
     };
     Err(TopologyBlocker::Fault(format!(
-        "{share} would go to another Redis: {} (allow-key-moves = [\"{pool}\"] in [pools] accepts that)",
+        "{share} would move to a different Redis instance: {} (to accept this: allow-key-moves = [\"{pool}\"] in [pools])",
         reasons.join(", and ")
     )))
 }

@@ -473,7 +473,7 @@ impl ManagedProxy {
             let remarks: String = remarks
                 .map(|(line, remark)| format!("; line {line}: {remark}"))
                 .collect();
-            format!("the check refused the new file, keeping the old one: {reason}{remarks}")
+            format!("the new file failed the check, keeping the old one: {reason}{remarks}")
         })
     }
 
@@ -644,7 +644,7 @@ impl ManagedProxy {
                 changed || corrected
             }
             Err(error) => {
-                warn!(target: "cfgserver::agent", %error, "unusable edit of the template");
+                warn!(target: "cfgserver::agent", %error, "the edited template is unusable");
                 self.template_fault = Some(error.to_string());
                 true
             }
@@ -700,7 +700,7 @@ impl ManagedProxy {
 
     fn update_unfollowed(&mut self) {
         let now = &self.groups.untracked;
-        update_untracked(&mut self.status.unfollowed, now, "server follows no group");
+        update_untracked(&mut self.status.unfollowed, now, "server tracks no group");
     }
 }
 

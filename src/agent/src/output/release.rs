@@ -21,7 +21,7 @@ use crate::{Config, RestartMethod, StateDir};
 pub async fn release(config: &Config) -> anyhow::Result<Vec<String>> {
     let proxy = config.proxy.as_ref().context("the configuration has no [proxy]")?;
     if is_running(&config.state_dir)? {
-        bail!("the agent is running, and would take the proxy over again: stop it first");
+        bail!("the agent is running and would take over the proxy again: stop it first");
     }
     let _lock = StateDir::open(&config.state_dir)?;
     let (path, mut lines) = (&proxy.output, Vec::new());
@@ -31,7 +31,7 @@ pub async fn release(config: &Config) -> anyhow::Result<Vec<String>> {
         let written = PendingFile::write(path, &plain, path).and_then(PendingFile::install);
         written.map_err(cannot("write", path))?;
     }
-    lines.push(format!("{} has plain addresses", path.display()));
+    lines.push(format!("{} now has plain addresses", path.display()));
     let hosts_path = proxy.names.as_ref().map_or(Path::new(HOSTS_FILE), |names| &names.hosts);
     let hosts = HostsBlock::new(hosts_path, path);
     // The names stay until the proxy has restarted, because it resolves them for each new connection.
@@ -54,15 +54,15 @@ pub async fn release(config: &Config) -> anyhow::Result<Vec<String>> {
         lines.push("the proxy was restarted".to_owned());
     }
     hosts.remove().map_err(cannot("write", hosts_path))?;
-    lines.push(format!("{} has no names of this agent", hosts_path.display()));
+    lines.push(format!("{} no longer has host names from this agent", hosts_path.display()));
     let is_forgotten = match file.listen() {
         Some(listen) => forget_proxy(&Connector::new(config), &config.nodes, listen).await,
         None => true,
     };
     lines.push(match is_forgotten {
-        true => "the cluster has forgotten the proxy".to_owned(),
-        false => "no node has confirmed that it has forgotten the proxy: cfgserver forget-proxy ADDRESS".to_owned(),
+        true => "the proxy was deregistered from the cluster".to_owned(),
+        false => "no node confirmed that the proxy was deregistered: cfgserver forget-proxy ADDRESS".to_owned(),
     });
-    lines.push("the proxy follows no failover from now on".to_owned());
+    lines.push("the proxy will no longer pick up failovers".to_owned());
     Ok(lines)
 }

@@ -79,7 +79,7 @@ impl RequestRates {
                     let found = known.unwrap_or_else(|| (counted.started, is_of_another_process(&address, &listen)));
                     neighbour = Some(found);
                     if found.1 && known.is_none() {
-                        warn!(target: "cfgserver::agent", address, "the statistics are those of another proxy: set stats in [proxy]");
+                        warn!(target: "cfgserver::agent", address, "the statistics belong to another proxy: set stats in [proxy]");
                     }
                     if let Some(per_second) = readings.add(counted, at).filter(|_| !found.1) {
                         *lock(&self.known) = (per_second, at);
@@ -99,7 +99,7 @@ impl RequestRates {
         let at = self.clock.now();
         tokio::time::sleep(REQUERY_DELAY).await;
         let counted = ProxyCounters::read(&ask(address).await?);
-        Ok((counted.ok_or(io::Error::other("no statistics of twemproxy"))?, at))
+        Ok((counted.ok_or(io::Error::other("the reply is not twemproxy statistics"))?, at))
     }
 }
 

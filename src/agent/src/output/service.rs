@@ -108,7 +108,7 @@ impl ServiceMonitor {
         self.missing_since = None;
         self.asked_at = None;
         if self.fault.take().is_some() {
-            info!(target: "cfgserver::agent", "the proxy runs again");
+            info!(target: "cfgserver::agent", "the proxy is running again");
         }
     }
 
@@ -120,7 +120,7 @@ impl ServiceMonitor {
             return false;
         }
         self.asked_at = Some(now);
-        let mut fault = format!("the proxy does not run: nothing listens at {listen}");
+        let mut fault = format!("the proxy is not running: nothing is listening on {listen}");
         let mut must_restart = false;
         if let Some(systemd) = &self.systemd {
             let shown = systemd.run_verb(&["show", "-p", "ActiveState", "-p", "Result"], &self.commands);

@@ -256,7 +256,7 @@ impl Supervision {
         let (how, hint) = match status {
             Ok(status) if status.success() => (describe(*status), " (it must stay in the foreground)"),
             Ok(status) => (describe(*status), ""),
-            Err(error) => (format!("was lost: {error}"), ""),
+            Err(error) => (format!("could not be waited for: {error}"), ""),
         };
         let Some(running) = self.running.take() else {
             return how;
@@ -389,7 +389,7 @@ pub(super) async fn terminate_process(process: &ProcessIdentity, limit: Duration
     if !process.is_running() {
         return;
     }
-    warn!(target: "cfgserver::agent", pid = process.pid, "ending the proxy of an earlier agent");
+    warn!(target: "cfgserver::agent", pid = process.pid, "stopping the proxy left by a previous agent");
     signal(process.pid, Signal::TERM, true);
     signal(process.pid, Signal::TERM, false);
     if !process.ends_within(limit).await {

@@ -148,7 +148,7 @@ impl StartLimit {
         let pause_ms = self.min_interval.as_millis() as u64;
         warn!(
             target: "cfgserver::agent", fault, pause_ms,
-            "cannot clear the count of starts of the proxy's service, making pauses between restarts"
+            "cannot reset the start counter of the proxy's service, pausing between restarts"
         );
     }
 
@@ -156,7 +156,7 @@ impl StartLimit {
     /// again.
     pub(super) fn failed(&mut self) {
         if std::mem::take(&mut self.is_denied) {
-            info!(target: "cfgserver::agent", "trying again to clear the count of starts");
+            info!(target: "cfgserver::agent", "trying again to reset the start counter");
         }
     }
 }

@@ -108,7 +108,7 @@ fn nest(
         .get("redis_db")
         .is_some_and(|setting| setting.text != "0")
     {
-        return Err(unusable("has redis_db: no server of it can have parts"));
+        return Err(unusable("has redis_db, so its servers cannot have parts"));
     }
     // All pools of a file have the same indentation.
     let key = editor.text.lines().nth(place.line - 1).unwrap_or_default();
@@ -138,7 +138,7 @@ fn nest(
         lines.push(format!("   - {}:1 {name}{mark}", server.address));
         if server.address.starts_with('/') {
             return Err(unusable(&format!(
-                "has a socket as its server '{whole}', which can have no parts"
+                "uses a socket as server '{whole}', which cannot have parts"
             )));
         } else if server.part_of.is_some() {
             edits.push(TextEdit::remove(editor.lines_of(entry)?.1));
@@ -152,7 +152,7 @@ fn nest(
     match has_whole {
         true => Ok(lines.into_iter().map(|line| format!("{indent}{line}")).collect()),
         false => Err(unusable(&format!(
-            "has parts of the server '{whole}', but not that one"
+            "has parts of the server '{whole}', but not the server itself"
         ))),
     }
 }
@@ -323,6 +323,6 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
         };
         assert!(fault(&FLAT.replace("redis: true", "redis_db: 3")).contains("has redis_db"));
         assert!(fault(&FLAT.replace("part of c", "part of x")).contains("parts of the server 'x'"));
-        assert!(fault(&FLAT.replace("10.0.0.3:6379", "/run/c.sock")).contains("has a socket"));
+        assert!(fault(&FLAT.replace("10.0.0.3:6379", "/run/c.sock")).contains("uses a socket"));
     }
 }

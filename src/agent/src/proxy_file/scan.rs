@@ -99,7 +99,7 @@ pub(super) fn next_event<'text>(
     match parser.next_event() {
         Some(Ok(next)) => Ok(next),
         Some(Err(error)) => Err(not_yaml(error.marker().line(), error.info())),
-        None => Err(not_yaml(line, "the text ends too early")),
+        None => Err(not_yaml(line, "unexpected end of file")),
     }
 }
 
@@ -187,7 +187,7 @@ impl<'text> Reader<'text> {
         let mut pools = BTreeSet::new();
         while let Some((pool, _)) = self.key()? {
             if !pools.insert(pool.clone()) {
-                return Err(TemplateError::new(self.line, format!("pool '{pool}' is given twice")));
+                return Err(TemplateError::new(self.line, format!("pool '{pool}' is defined twice")));
             }
             self.pool(&pool)?;
         }
@@ -197,7 +197,7 @@ impl<'text> Reader<'text> {
         self.next()?; // the document ends
         match self.next()?.0 {
             Event::StreamEnd => Ok(()),
-            _ => Err(unsupported(self.line, "several documents")),
+            _ => Err(unsupported(self.line, "multiple documents")),
         }
     }
 
@@ -235,7 +235,7 @@ impl<'text> Reader<'text> {
                 place.has_list = true;
                 place.in_brackets |= self.servers(pool)?;
             } else if key.eq_ignore_ascii_case(self.list_key) {
-                let fault = format!("the proxy does not know '{key}': write '{}'", self.list_key);
+                let fault = format!("the proxy does not recognize '{key}': use '{}'", self.list_key);
                 return Err(TemplateError::new(self.line, fault));
             } else if let Some((text, value)) = self.skip()? {
                 place.settings.insert(key, ScalarSetting { key: at, value, text });
@@ -245,7 +245,7 @@ impl<'text> Reader<'text> {
         if self.found.entries.len() == before {
             let remark = match sentinels {
                 // NetEase's proxy.
-                true => "its proxy follows Sentinel by itself and needs no agent",
+                true => "its proxy is Sentinel-aware and needs no agent",
                 false => "the agent does not change it",
             };
             self.found

@@ -132,7 +132,7 @@ fn split(text: &str) -> Result<(&str, &str), String> {
 fn check_weight(text: &str, weight: &str) -> Result<(), String> {
     let good = is_number(weight) && weight.parse::<i32>().is_ok_and(|weight| weight > 0);
     good.then_some(())
-        .ok_or_else(|| format!("'{text}' has a bad weight: expected a number from 1 on"))
+        .ok_or_else(|| format!("'{text}' has a bad weight: expected a positive integer"))
 }
 
 fn is_number(text: &str) -> bool {

@@ -55,7 +55,7 @@ impl Template {
         };
         let text = |key: &str| place.settings.get(key).map(|setting| setting.text.as_str());
         let unknown = |key: &str, text: &str| {
-            let fault = format!("pool '{pool}' has the unknown {key} '{text}'");
+            let fault = format!("pool '{pool}' has an unknown {key} '{text}'");
             TemplateError::new(place.line, fault)
         };
         let hash = text("hash").map(|name| KeyHash::from_name(name).ok_or_else(|| unknown("hash", name)));
@@ -224,7 +224,7 @@ impl<'t> PoolEditor<'t> {
 
     fn in_brackets(&self) -> String {
         format!(
-            "pool '{}' has brackets: write each of its settings and servers on a line of its own",
+            "pool '{}' uses brackets: put each of its settings and servers on its own line",
             self.place.name
         )
     }

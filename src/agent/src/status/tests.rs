@@ -71,9 +71,9 @@ fn each_fault_is_reported() {
     assert_eq!(good().faults(false, NOW), ["the agent is not running"]);
     has_fault(
         |status| status.written = Timestamp(0),
-        "has written no status for 16 min 40 s",
+        "has not updated its status for 16 min 40 s",
     );
-    has_fault(|status| status.following.node = None, "no node can be followed");
+    has_fault(|status| status.following.node = None, "no usable node");
     has_fault(
         |status| status.following.in_contact = false,
         "node n:1 is not in contact",
@@ -83,7 +83,7 @@ fn each_fault_is_reported() {
         "node n:1 has not replied for 1.3 s",
     );
     has_fault(|status| status.reconfigured = true, "a.toml has changed");
-    has_fault(|status| status.groups.clear(), "no group is followed");
+    has_fault(|status| status.groups.clear(), "no group is tracked");
     let stuck = UntrackedServer {
         server: "p/s".to_owned(),
         reason: "why".to_owned(),
@@ -94,7 +94,7 @@ fn each_fault_is_reported() {
     );
     has_fault(
         |status| status.following.complete = false,
-        "not all groups were looked up yet",
+        "not all groups have been looked up yet",
     );
     has_fault(
         |status| status.following.save_fault = Some("full".to_owned()),
@@ -106,7 +106,7 @@ fn each_fault_is_reported() {
     );
     has_fault(
         |status| _ = status.following.contradicting.insert("alpha".to_owned()),
-        "another address for group alpha",
+        "a different address for group alpha",
     );
     has_fault(
         |status| status.groups.get_mut("alpha").unwrap().missing = true,
@@ -118,7 +118,7 @@ fn each_fault_is_reported() {
     );
     has_fault(
         |status| status.delivering.started = false,
-        "no addresses were applied yet",
+        "no addresses have been applied yet",
     );
     has_fault(
         |status| status.delivering.refused = Some("why".to_owned()),
@@ -150,7 +150,7 @@ fn each_fault_is_reported() {
     );
     has_fault(
         |status| status.delivering.output = hook(None),
-        "has not run for the newest change",
+        "has not run for the latest change",
     );
 }
 

@@ -47,7 +47,7 @@ impl HttpRequest {
             Ok(Status::Complete(length)) if length <= HEAD_BYTES_MAX => length,
             Ok(Status::Partial) if input.len() <= HEAD_BYTES_MAX => return Ok(None),
             Ok(_) | Err(httparse::Error::TooManyHeaders) => return Err(HttpResponse::too_large()),
-            Err(error) => return Err(HttpResponse::bad_request(format!("this is no HTTP request: {error}"))),
+            Err(error) => return Err(HttpResponse::bad_request(format!("malformed HTTP request: {error}"))),
         };
         let method = match head.method {
             Some("GET") => Method::Get,
@@ -60,7 +60,7 @@ impl HttpRequest {
         };
         let has_body = find("content-length").is_some_and(|header| header.value != b"0");
         if has_body || find("transfer-encoding").is_some() {
-            return Err(HttpResponse::bad_request("a request has no body here".to_owned()));
+            return Err(HttpResponse::bad_request("request bodies are not supported".to_owned()));
         }
         let closes = find("connection").is_some_and(|header| header.value.eq_ignore_ascii_case(b"close"));
         let login = find("authorization").map(credentials).transpose()?;
@@ -115,5 +115,5 @@ fn credentials(header: &Header<'_>) -> Result<(Bytes, Bytes), HttpResponse> {
         let colon = decoded.iter().position(|byte| *byte == b':')?;
         Some((decoded.slice(..colon), decoded.slice(colon + 1..)))
     };
-    decode().ok_or_else(|| HttpResponse::login_required("logins are 'Basic': a name and a password".to_owned()))
+    decode().ok_or_else(|| HttpResponse::login_required("expected Basic authentication with a user name and a password".to_owned()))
 }

@@ -76,21 +76,21 @@ impl HttpResponse {
     }
 
     pub(super) fn not_found() -> Self {
-        Self::text(Status::NotFound, "no such path: / lists them".to_owned())
+        Self::text(Status::NotFound, "no such path: see / for a list".to_owned())
     }
 
     pub(super) fn read_only() -> Self {
-        Self::text(Status::ReadOnly, "only GET and HEAD".to_owned())
+        Self::text(Status::ReadOnly, "only GET and HEAD are allowed".to_owned())
     }
 
     pub(super) fn too_large() -> Self {
-        Self::text(Status::TooLarge, "the head of the request is too large".to_owned())
+        Self::text(Status::TooLarge, "the request headers are too large".to_owned())
     }
 
     /// Returns the 403 response for a client that may request only the
     /// [probes](NodePage::is_for_probes).
     pub fn only_probes(target: &str, reason: &str) -> Self {
-        let text = format!("{reason}; only /live, /ready and /leader do without");
+        let text = format!("{reason}; only /live, /ready and /leader are exempt");
         Self::text(Status::Forbidden, text).formatted_for(target)
     }
 

@@ -57,25 +57,25 @@ impl NodePage {
 
     /// The human-readable list of paths.
     pub(super) const INDEX: &'static str = "\
-/live                 200 while the process works
+/live                 200 while the process is alive
 /ready                200 while the node answers lookups
 /leader               200 on the leader
-/metrics              for Prometheus
-/v1/status            what needs attention, with pools, zones, hosts, proxies and nodes; ?rows=N of each list
-/v1/status/GROUP      all about one group, or one Redis Cluster
-/v1/find/TEXT         groups with this in their name, or in the address of an instance
+/metrics              Prometheus metrics
+/v1/status            problems, pools, zones, hosts, proxies and nodes; ?rows=N limits each list
+/v1/status/GROUP      details of one group or Redis Cluster
+/v1/find/TEXT         groups whose name or instance address contains TEXT
 /v1/hosts/HOST        the groups and instances of a host
 /v1/pools/POOL        the groups of a pool
-/v1/map               every instance in its place, and what moves; ?since=PICTURE
-/v1/load              requests, clients and memory, for an hour; ?group=, ?pool=, ?host=, ?zone=, ?region=
+/v1/map               the location of every instance, and moves in progress; ?since=PICTURE
+/v1/load              requests, clients and memory over the last hour; ?group=, ?pool=, ?host=, ?zone=, ?region=
 /v1/history           changes and failovers; ?count=N, ?before=REVISION, ?after=REVISION, ?since=MS
-/v1/history/OBJECT    the same of a group, pool, user or node
-/v1/changes           planned work that is left to do
-/v1/changes/GROUP     the same of one group
-/v1/drain/HOST        whether a host may be rebooted: what would move, and what speaks against it
+/v1/history/OBJECT    the history of one group, pool, user or node
+/v1/changes           pending maintenance operations
+/v1/changes/GROUP     pending maintenance operations of one group
+/v1/drain/HOST        whether a host can be rebooted: what would move, and any blockers
 /v1/groups/STATE      the groups in a state: no-primary, one-copy, unknown, or no-pool
-/manual/trouble       what to do when something is wrong
-/                     in a browser: all this as a page";
+/manual/trouble       the troubleshooting guide
+/                     in a browser: the web UI";
 }
 
 impl Route {
@@ -186,7 +186,7 @@ fn load(query: &str) -> Result<Route, HttpResponse> {
     match query.is_empty() {
         true => ask(&[b"FLEET"]),
         false => Err(HttpResponse::bad_request(
-            "the query may have group=, pool=, host=, zone= or region=".to_owned(),
+            "allowed query parameters: group=, pool=, host=, zone= or region=".to_owned(),
         )),
     }
 }
@@ -205,7 +205,7 @@ fn range(query: &str) -> Result<Vec<&[u8]>, HttpResponse> {
             }
             Some(("object", _)) => {}
             _ => {
-                let text = "the query may have count=N, before=REVISION, after=REVISION and since=MS".to_owned();
+                let text = "allowed query parameters: count=N, before=REVISION, after=REVISION and since=MS".to_owned();
                 return Err(HttpResponse::bad_request(text));
             }
         }
@@ -226,7 +226,7 @@ fn decoded(part: &str) -> Result<Bytes, HttpResponse> {
         let code = tail.get(..2).filter(|code| code.iter().all(u8::is_ascii_hexdigit));
         let code = code.and_then(|code| std::str::from_utf8(code).ok());
         let byte = code.and_then(|code| u8::from_str_radix(code, 16).ok());
-        bytes.push(byte.ok_or_else(|| HttpResponse::bad_request("a % in a path needs two hex digits".to_owned()))?);
+        bytes.push(byte.ok_or_else(|| HttpResponse::bad_request("a % in a path must be followed by two hex digits".to_owned()))?);
         rest = &tail[2..];
     }
     Ok(bytes.into())

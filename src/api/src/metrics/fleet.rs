@@ -31,7 +31,7 @@ pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &StatusInpu
         survey.status.add_settings(&settings);
     }
     let status = &survey.status;
-    let help = "Groups by their health.";
+    let help = "Groups by health.";
     let groups = &status.groups;
     let by_health = [
         ("ok", groups.ok),
@@ -49,14 +49,14 @@ pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &StatusInpu
     if silent > 0 && !is_leader {
         problems.insert("proxy-silent", silent);
     }
-    let help = "What needs attention, as cfgserver status shows it: things that each problem is about.";
+    let help = "Number of objects affected by each kind of problem in cfgserver status.";
     text.gauges("cfgserver_problems", help, "kind", problems);
-    let help = "Some of the things that a problem is about.";
+    let help = "Examples of the objects affected by a problem.";
     let mut metric = text.metric("cfgserver_problem_example", MetricType::Gauge, help);
     for (kind, name) in survey.examples(sources) {
         metric.value(&[("kind", kind), ("name", name)], 1);
     }
-    let help = "Groups whose primary is up and refuses writes, by the reason.";
+    let help = "Groups whose primary is up but refuses writes, by reason.";
     let by_reason = survey.write_refusals.iter();
     let by_reason = by_reason.map(|(reason, count)| (reason.as_str(), count));
     text.gauges("cfgserver_groups_refusing_writes", help, "reason", by_reason);
@@ -76,24 +76,24 @@ fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
         rows.iter()
             .for_each(|row| metric.value(&[("joined", &row.name)], value(row)));
     };
-    let help = "Pairs of groups between which no writes are passed on.";
+    let help = "Pairs of groups between which no writes are relayed.";
     put(
         "cfgserver_joined_pairs_stopped",
         MetricType::Gauge,
         help,
         JoinedRow::stopped,
     );
-    let help = "The age of the oldest write on its way to the other region, in milliseconds.";
+    let help = "Age of the oldest write that has not reached the other region, in milliseconds.";
     put("cfgserver_joined_behind_milliseconds", MetricType::Gauge, help, |row| {
         row.report.behind_ms
     });
     put(
         "cfgserver_joined_keys_unsettled",
         MetricType::Gauge,
-        "Keys that wait for a copy.",
+        "Keys waiting to be copied.",
         |row| row.report.unsettled,
     );
-    let help = "When the oldest of the last comparisons of all keys ended, in seconds since 1970; 0 before the first.";
+    let help = "Unix time at which the least recently compared pair finished its last full comparison; 0 before the first.";
     put(
         "cfgserver_joined_compared_timestamp_seconds",
         MetricType::Gauge,
@@ -103,10 +103,10 @@ fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
     put(
         "cfgserver_joined_writes_total",
         MetricType::Counter,
-        "Writes that were passed on.",
+        "Writes relayed to the other region.",
         |row| row.report.writes,
     );
-    let help = "Writes that have lost against younger ones, or have failed in the deciding region.";
+    let help = "Writes that lost to newer ones or failed in the authoritative region.";
     put(
         "cfgserver_joined_outdated_writes_total",
         MetricType::Counter,
@@ -116,7 +116,7 @@ fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
     put(
         "cfgserver_joined_defects_total",
         MetricType::Counter,
-        "Keys that differed without a reason.",
+        "Keys that diverged for no known reason.",
         |row| row.report.defects,
     );
     let mut metric = text.metric(
@@ -147,21 +147,21 @@ fn redis_clusters(text: &mut Exposition, status: &FleetStatus) {
     put("cfgserver_redis_cluster_shards", "Shards of a Redis Cluster.", |row| {
         row.shards
     });
-    let help = "Slots of a Redis Cluster that have one owner, and that is up: 16384 when all is well.";
+    let help = "Slots of a Redis Cluster with exactly one owner, which is up; 16384 when healthy.";
     put("cfgserver_redis_cluster_slots_served", help, |row| row.slots_served);
     put("cfgserver_redis_cluster_nodes", "Nodes of a Redis Cluster.", |row| {
         row.nodes
     });
     put(
         "cfgserver_redis_cluster_nodes_up",
-        "Those of them that answer.",
+        "Reachable nodes of a Redis Cluster.",
         |row| row.nodes_up,
     );
-    let help = "Slots of a Redis Cluster that are left to move.";
+    let help = "Slots of a Redis Cluster that remain to be migrated.";
     put("cfgserver_redis_cluster_slots_to_move", help, |row| {
         row.slot_change.as_ref().map_or(0, |change| change.slots_left)
     });
-    let help = "For how long work on the slots of a Redis Cluster has been under way; 0 without any.";
+    let help = "Duration of the current slot migration of a Redis Cluster; 0 if there is none.";
     put("cfgserver_redis_cluster_slot_change_seconds", help, |row| {
         row.slot_change
             .as_ref()
@@ -171,11 +171,11 @@ fn redis_clusters(text: &mut Exposition, status: &FleetStatus) {
     put("cfgserver_redis_cluster_largest_slot_keys", help, |row| {
         row.notable.largest_slot_keys
     });
-    let help = "Time of the commands in the hottest slot of a Redis Cluster, where its servers measure that.";
+    let help = "CPU time of commands in the hottest slot of a Redis Cluster, if its servers measure it.";
     put("cfgserver_redis_cluster_hottest_slot_cpu_seconds", help, |row| {
         row.notable.hottest_slot_cpu_ms / 1_000
     });
-    let help = "Memory that the primaries of a Redis Cluster use.";
+    let help = "Memory used by the primaries of a Redis Cluster.";
     put("cfgserver_redis_cluster_memory_used_bytes", help, |row| {
         row.memory.memory_used
     });
@@ -191,7 +191,7 @@ fn splits(text: &mut Exposition, view: &View<'_>) {
         };
         phases[place].1 += 1;
     }
-    let help = "Groups that become two, by how far they are.";
+    let help = "Group splits in progress, by phase.";
     text.gauges("cfgserver_splits", help, "phase", phases);
 }
 
@@ -201,7 +201,7 @@ fn instances(text: &mut Exposition, view: &View<'_>, instances: &InstanceCounts)
         outages += u64::from(group.outage.is_some());
         failovers += u64::from(group.failover.is_some());
     }
-    let help = "Redis instances by what this node sees.";
+    let help = "Redis instances by state, as seen by this node.";
     let by_state = [
         ("up", instances.up),
         ("down", instances.down),
@@ -210,12 +210,12 @@ fn instances(text: &mut Exposition, view: &View<'_>, instances: &InstanceCounts)
     text.gauges("cfgserver_instances", help, "state", by_state);
     text.gauge(
         "cfgserver_syncs",
-        "Replicas that copy all data of their primary now.",
+        "Replicas with a full resync in progress.",
         instances.syncing,
     );
-    let help = "Primaries that this node votes down.";
+    let help = "Primaries that this node considers down.";
     text.gauge("cfgserver_down_votes", help, instances.down_primaries);
-    let help = "Primaries that enough nodes agree are down.";
+    let help = "Primaries that a quorum of nodes considers down.";
     text.gauge("cfgserver_outages", help, outages);
     text.gauge("cfgserver_failovers_running", "Failovers in progress.", failovers);
 }
@@ -229,9 +229,9 @@ fn zones(text: &mut Exposition, status: &FleetStatus) {
     put("cfgserver_hosts", help, |zone| zone.hosts);
     let help = "Hosts whose instances are all down, by zone.";
     put("cfgserver_hosts_down", help, |zone| zone.down);
-    let help = "Memory that the instances of a zone use.";
+    let help = "Memory used by the instances of a zone.";
     put("cfgserver_memory_used_bytes", help, |zone| zone.memory.memory_used);
-    let help = "Memory that the instances of a zone may use; 0 if that is not known.";
+    let help = "Memory limit of the instances of a zone; 0 if unknown.";
     put("cfgserver_memory_limit_bytes", help, |zone| zone.memory.memory_limit);
 }
 
@@ -250,22 +250,22 @@ fn regions(text: &mut Exposition, status: &FleetStatus) {
     };
     let help = "Primaries by region.";
     put("cfgserver_region_primaries", help, |region| region.primaries);
-    let help = "Groups that have their primary in another region, and a replica here.";
+    let help = "Groups with a replica in this region and their primary in another.";
     put("cfgserver_region_groups_elsewhere", help, |region| region.elsewhere);
-    let help = "How many of them have a good copy here: a takeover would replace their primaries.";
+    let help = "Groups with a healthy replica in this region and their primary in another: a region takeover would fail them over.";
     put("cfgserver_region_groups_ready", help, |region| region.ready);
     let help =
-        "Groups that have their primary in another region, and no replica here: a takeover would leave them out.";
+        "Groups with no replica in this region and their primary in another: a region takeover would skip them.";
     put("cfgserver_region_groups_without_replica", help, |region| {
         region.without_replica
     });
-    let help = "Groups that have their primary here, and whose writes go to other regions through a keeper.";
+    let help = "Groups with their primary in this region that replicate to other regions through a keeper.";
     put("cfgserver_region_groups_kept", help, |region| {
         region.keepers.values().sum()
     });
-    let help = "What the replica of a region lacks that is furthest behind its primary, in bytes.";
+    let help = "Largest replication lag among the replicas of a region, in bytes.";
     put("cfgserver_region_behind_bytes", help, |region| region.behind_bytes);
-    let help = "The age of the data of that replica, in milliseconds.";
+    let help = "Replication lag of the replica that lags by the most bytes in a region, in milliseconds.";
     put("cfgserver_region_behind_milliseconds", help, |region| region.behind_ms);
 }
 
@@ -285,9 +285,9 @@ pub(super) fn proxies(text: &mut Exposition, view: &View<'_>) {
             *version > 0 && pool.is_some_and(|pool| *version < pool.version)
         })
     };
-    let help = "Those of them that run an old version of a pool.";
+    let help = "Proxies known to this node that run an outdated version of a pool.";
     text.gauge("cfgserver_proxies_behind", help, known.iter().filter(is_behind).count());
-    let help = "What a proxy sends to the servers of a pool, if its agent reports that to this node.";
+    let help = "Request rate from a proxy to the servers of a pool, if its agent reports it to this node.";
     let mut metric = text.metric("cfgserver_proxy_requests_per_second", MetricType::Gauge, help);
     let reported = known.iter().filter(|proxy| proxy.age_ms < AGENT_TIMEOUT_MS);
     let pools = reported.flat_map(|proxy| proxy.report.requests.iter().map(|pool| (&proxy.report.address, pool)));

@@ -12,17 +12,16 @@ pub(super) fn write(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
     let all = health.len() <= GROUPS_MAX;
     let wanted = health.iter().filter(|(_, health)| all || *health != GroupHealth::Ok);
     let groups: Vec<&(&Group, GroupHealth)> = wanted.take(GROUPS_MAX).collect();
-    let help = "Groups without series of their own.";
+    let help = "Groups omitted from the per-group series.";
     text.gauge("cfgserver_groups_without_series", help, health.len() - groups.len());
 
     // Written at the same time, so that each group is looked at once: the names of thousands are in no cache.
     let [mut primaries, mut replicas, mut switches] = [(); 3].map(|()| Exposition::default());
-    let help = "Whether the primary of a group is up. Missing while the node cannot tell.";
+    let help = "Whether the primary of a group is up. Absent while unknown.";
     let mut primary_up = primaries.metric("cfgserver_group_primary_up", MetricType::Gauge, help);
-    let help = "Whether a replica could take over from the primary. Missing while the primary is down, or the node cannot \
-                tell.";
+    let help = "Whether a replica is eligible for promotion. Absent while unknown or while the primary is down.";
     let mut replica_ready = replicas.metric("cfgserver_group_replica_ready", MetricType::Gauge, help);
-    let help = "When the primary of a group changed last. Missing if it never did.";
+    let help = "When the primary of a group last changed. Absent if it never has.";
     let mut last_switch = switches.metric("cfgserver_group_last_switch_timestamp_seconds", MetricType::Gauge, help);
     for (group, health) in groups {
         let labels = [("group", group.name.as_str())];
@@ -49,15 +48,15 @@ pub(super) fn write(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
 
 /// Writes the link state and replication lag of `replicas`, which are the worst of `all` replicas.
 pub(super) fn write_replicas(text: &mut Exposition, replicas: &[ScannedReplica<'_>], all: usize) {
-    let help = "Replicas without series of their own: those with the least lag in a very large fleet.";
+    let help = "Replicas omitted from the per-replica series: those with the least lag in a very large fleet.";
     text.gauge("cfgserver_replicas_without_series", help, all - replicas.len());
 
     let [mut links, mut sizes, mut ages] = [(); 3].map(|()| Exposition::default());
-    let help = "Whether a replica is up and receives the writes of its primary. Missing while the node cannot tell.";
+    let help = "Whether a replica is up and receiving writes from its primary. Absent while unknown.";
     let mut streaming = links.metric("cfgserver_replica_streaming", MetricType::Gauge, help);
-    let help = "Replication lag of a replica, in bytes. Missing while the node cannot tell.";
+    let help = "Replication lag of a replica, in bytes. Absent while unknown.";
     let mut lag_bytes = sizes.metric("cfgserver_replica_lag_bytes", MetricType::Gauge, help);
-    let help = "Replication lag of a replica: the least age of the oldest write that it lacks.";
+    let help = "Replication lag of a replica: a lower bound on the age of the oldest write it is missing.";
     let mut lag_seconds = ages.metric("cfgserver_replica_lag_seconds", MetricType::Gauge, help);
     for replica in replicas {
         let address = replica.address.to_string();

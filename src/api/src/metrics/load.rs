@@ -33,23 +33,23 @@ pub(super) fn write(text: &mut Exposition, state: &State, loads: &LoadHistory) {
             metric.value(&[("of", of), ("name", name)], value(load));
         }
     };
-    let help = "Requests that Redis has counted: at the primaries, or at all instances of a host.";
+    let help = "Request rate reported by Redis: on the primaries, or on all instances of a host.";
     put("cfgserver_load_requests_per_second", help, |load| {
         load.requests_per_second
     });
     put(
         "cfgserver_load_clients",
-        "Connections of clients to the same instances.",
+        "Client connections: on the primaries, or on all instances of a host.",
         |load| load.clients,
     );
-    put("cfgserver_load_memory_used_bytes", "Memory that they use.", |load| {
+    put("cfgserver_load_memory_used_bytes", "Memory used: on the primaries, or on all instances of a host.", |load| {
         load.memory.memory_used
     });
-    let help = "Memory that they may use; 0 without maxmemory.";
+    let help = "Memory limit: on the primaries, or on all instances of a host; 0 without maxmemory.";
     put("cfgserver_load_memory_limit_bytes", help, |load| {
         load.memory.memory_limit
     });
-    let help = "The part of its maxmemory that the fullest server of a pool uses. Missing unless all have one.";
+    let help = "Fraction of maxmemory used by the fullest server of a pool. Absent unless all servers set maxmemory.";
     let fullest = state.pools().filter_map(|pool| {
         let percent = loads.fullest_percent(state, pool)?;
         Some((pool.name.as_str(), format!("{}.{:02}", percent / 100, percent % 100)))

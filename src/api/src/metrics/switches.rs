@@ -18,7 +18,7 @@ const KINDS: [SwitchKind; 7] = [
 /// Writes all series, including those still at zero; otherwise Prometheus would miss the first
 /// event.
 pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
-    let help = "Changes of primaries since the node was started, by reason and result. Every node counts all.";
+    let help = "Failovers and switchovers since the node started, by reason and result. Every node counts the whole cluster.";
     let mut metric = text.metric("cfgserver_failovers_total", MetricType::Counter, help);
     for kind in KINDS {
         for (result, is_given_up) in [("switched", false), ("given-up", true)] {
@@ -26,14 +26,14 @@ pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
             metric.value(&[("reason", kind.word()), ("result", result)], count);
         }
     }
-    let help = "Time from the last sign of life of a primary until its clients got the new address.";
+    let help = "Time from the last reply of a primary until its clients received the new address.";
     let mut metric = text.metric("cfgserver_outage_seconds", MetricType::Histogram, help);
     metric.histogram(&[], &counts.outage);
-    let help = "Writes that failovers have lost since the node was started, as far as they could be counted. Every node counts all.";
+    let help = "Writes lost in failovers since the node started, where they could be counted. Every node counts the whole cluster.";
     text.counter("cfgserver_lost_writes_total", help, counts.lost_writes);
-    let help = "Failovers since the node was started whose lost writes could not be counted.";
+    let help = "Failovers since the node started whose lost writes could not be counted.";
     text.counter("cfgserver_unknown_losses_total", help, counts.unknown_losses);
-    let help = "Phases of changes of primaries: open (from the agreement that the primary is down), promote, follow.";
+    let help = "Duration of failover and switchover phases: open (from the agreement that the primary is down), promote, follow.";
     let mut metric = text.metric("cfgserver_failover_phase_seconds", MetricType::Histogram, help);
     for (phase, histogram) in [
         ("open", &counts.open),

@@ -37,9 +37,9 @@ pub(super) fn overdue(sources: &StatusInput<'_>) -> Option<Finding> {
     let text = match drains.as_slice() {
         [(host, drain)] => {
             let late = format_duration(sources.times.wall.0.saturating_sub(drain.until.0));
-            format!("drained, and expected back {late} ago: cfgserver undrain {host}")
+            format!("still drained, expected back {late} ago: cfgserver undrain {host}")
         }
-        _ => "are drained, and should be back: cfgserver changes".to_owned(),
+        _ => "are still drained and overdue: cfgserver changes".to_owned(),
     };
     let brief = |number| format!("{} drained for too long", count_are(number, "host"));
     finding(
@@ -59,11 +59,11 @@ pub(super) fn notes(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Findi
         .map(|(host, drain)| {
             let end = until(drain.until, sources.times.wall);
             let mut text = match DrainPhase::of(sources.state, *host, drain) {
-                DrainPhase::Moving => format!("{host}: its primaries move away, {end}"),
-                DrainPhase::Ready => format!("{host}: may be rebooted, {end}"),
+                DrainPhase::Moving => format!("{host}: moving its primaries away, {end}"),
+                DrainPhase::Ready => format!("{host}: ready for reboot, {end}"),
                 DrainPhase::Returning => {
                     format!(
-                        "{host}: gets {} back",
+                        "{host}: moving {} back",
                         count(
                             (drain.primaries.len() + sources.state.shards_taken_from(*host)) as u64,
                             "primary"
@@ -86,7 +86,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Findi
     let names = groups.iter().filter(|row| is_degraded_by_drain(sources, row));
     let lacking = names.count() as u64;
     if lacking > 0 {
-        let text = format!("{} one copy until drained hosts are back", count_have(lacking, "group"));
+        let text = format!("{} no healthy replica until the drained hosts are back", count_have(lacking, "group"));
         notes.push(note("one-copy-announced", "drain", text, &[]));
     }
     notes

@@ -22,7 +22,7 @@ const AUTHORS_COMPARED: usize = 20;
 /// Minimum time without a reply before a primary gets a note. The leader probes primaries about
 /// once a second.
 const SILENT_MS_MIN: DurationMs = 3_000;
-const SEE_PROMOTED: &str = "see 'A second primary' in docs/regions.md";
+const SEE_PROMOTED: &str = "see 'A second primary' in docs/multi-region/active-passive.md";
 const SEE_GROUPS: &str = "cfgserver status one-copy";
 
 /// Issues collected from the groups, other than their health.
@@ -229,8 +229,8 @@ impl<'a> GroupIssues<'a> {
 
     fn quarantined(&self) -> Option<Finding> {
         let text = match self.quarantined.as_slice() {
-            [(_, why)] => format!("quarantined, it gets no orders: {why}"),
-            _ => "are quarantined and get no orders: cfgserver status GROUP".to_owned(),
+            [(_, why)] => format!("is quarantined and is not reconfigured: {why}"),
+            _ => "are quarantined and are not reconfigured: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.quarantined.iter().map(|(address, _)| address);
         let brief = |number| format!("{} quarantined", count_are(number, "instance"));
@@ -239,8 +239,8 @@ impl<'a> GroupIssues<'a> {
 
     fn promoted(&self) -> Option<Finding> {
         let text = match self.promoted.as_slice() {
-            [(_, group)] => format!("was promoted beside the primary of {group}, and keeps its data: {SEE_PROMOTED}"),
-            _ => format!("were promoted beside the primaries of their groups, and keep their data: {SEE_PROMOTED}"),
+            [(_, group)] => format!("was promoted alongside the primary of {group} and keeps its data: {SEE_PROMOTED}"),
+            _ => format!("were promoted alongside the primaries of their groups and keep their data: {SEE_PROMOTED}"),
         };
         let addresses = self.promoted.iter().map(|(address, _)| address);
         let brief = |number| count_with_verb(number, "instance", ["is a second primary", "are second primaries"]);
@@ -250,22 +250,21 @@ impl<'a> GroupIssues<'a> {
     fn only_keys(&self) -> Option<Finding> {
         let text = match self.only_keys.as_slice() {
             [(address, group, keys)] => format!(
-                "has {}, and the primary of {group} none: it is left as it is. To make it the primary: \
-                 cfgserver failover {}",
+                "has {} but the primary of {group} is empty, so it is left untouched. To promote it: cfgserver failover {}",
                 count(*keys, "key"),
                 shell::operand_with(group, &format!("--allow-old-data {}", shell::option("--to", address)))
             ),
-            _ => "have keys, and the primaries of their groups none: cfgserver status GROUP".to_owned(),
+            _ => "have keys but their primaries are empty: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.only_keys.iter().map(|(address, ..)| address);
-        let brief = |number| count_with_verb(number, "instance", ["alone has keys", "alone have keys"]);
+        let brief = |number| count_with_verb(number, "instance", ["has keys but an empty primary", "have keys but empty primaries"]);
         finding("only-keys", "instance", addresses, text, brief)
     }
 
     fn missing_keys(&self) -> Option<Finding> {
         let text = match self.missing_keys.as_slice() {
-            [(_, group, missing)] => format!("{missing}: it is no copy of {group}"),
-            _ => "have dropped keys, and are no copies of their groups: cfgserver status GROUP".to_owned(),
+            [(_, group, missing)] => format!("{missing}; it does not count as a replica of {group}"),
+            _ => "have dropped keys and do not count as replicas: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.missing_keys.iter().map(|(address, ..)| address);
         let brief = |number| count_with_verb(number, "replica", ["has dropped keys", "have dropped keys"]);
@@ -274,15 +273,15 @@ impl<'a> GroupIssues<'a> {
 
     fn outvoted(&self) -> Option<Finding> {
         let quorum = self.outvoted.iter().map(|group| group.config.quorum).max()?;
-        let verb = if self.outvoted.len() == 1 { "asks" } else { "ask" };
-        let text = format!("{verb} for {quorum} votes, more than there are nodes: no automatic failover");
+        let verb = if self.outvoted.len() == 1 { "requires" } else { "require" };
+        let text = format!("{verb} {quorum} votes, more than there are nodes: no automatic failover");
         let names = self.outvoted.iter().map(|group| &group.name);
         let brief = |number| format!("{} a quorum that is too high", count_have(number, "group"));
         finding("quorum-too-high", "group", names, text, brief)
     }
 
     fn refusing_orders(&self) -> Option<Finding> {
-        let text = "SLAVEOF is refused to the nodes: no failover is possible".to_owned();
+        let text = "the nodes are not allowed to run SLAVEOF: failover is impossible".to_owned();
         let brief = |number| count_with_verb(number, "group", ["refuses SLAVEOF", "refuse SLAVEOF"]);
         finding("refuses-orders", "group", self.refusing_orders.iter(), text, brief)
     }
@@ -299,7 +298,7 @@ impl<'a> GroupIssues<'a> {
                 "primaries have"
             };
             let text = format!(
-                "{}: {primary} not replied for {silent}; after {limit} it counts as down",
+                "{}: {primary} not replied for {silent} (considered down after {limit})",
                 subject(&names)
             );
             notes.push(note("primary-silent", "note", text, &names));
@@ -313,7 +312,7 @@ impl<'a> GroupIssues<'a> {
         if !self.observed.is_empty() {
             let by = decided(sources, &self.observed, "mode");
             let text = format!(
-                "{}: mode observe, no failover by the nodes{by} (to end it: cfgserver import --mode manage --apply)",
+                "{}: observe mode, the nodes do not fail over{by} (to change this: cfgserver import --mode manage --apply)",
                 subject(&self.observed)
             );
             notes.push(note("observed", "override", text, &self.observed));
@@ -321,7 +320,7 @@ impl<'a> GroupIssues<'a> {
         if let Some((_, sentinel)) = self.foreign.first() {
             let names: Vec<_> = self.foreign.iter().map(|(name, _)| *name).collect();
             let text = format!(
-                "{}: a Sentinel at {sentinel} watches too, and may fail over",
+                "{}: also monitored by a foreign Sentinel at {sentinel}, which may start a failover",
                 subject(&names)
             );
             notes.push(note("foreign-sentinel", "note", text, &names));
@@ -333,7 +332,7 @@ impl<'a> GroupIssues<'a> {
                 "GROUP"
             };
             let text = format!(
-                "{}: settings or permissions to correct: cfgserver status {}",
+                "{}: settings or permissions need fixing: cfgserver status {}",
                 subject(&self.warned),
                 shell::operand(group)
             );
@@ -442,13 +441,13 @@ fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
     // A replica that may not be promoted is a copy.
     let alone = groups.iter().all(|row| row.condition.copies <= 1);
     let text = match (groups.as_slice(), alone) {
-        ([row], true) => format!("has one copy and cannot fail over: {}", row.condition.reason),
+        ([row], true) => format!("has no healthy replica and cannot fail over: {}", row.condition.reason),
         ([row], false) => format!("cannot fail over: {}", row.condition.reason),
-        (_, true) => format!("have one copy and cannot fail over: {SEE_GROUPS}"),
+        (_, true) => format!("have no healthy replica and cannot fail over: {SEE_GROUPS}"),
         (_, false) => format!("cannot fail over: {SEE_GROUPS}"),
     };
     let brief = |number| match alone {
-        true => format!("{} one copy", count_have(number, "group")),
+        true => format!("{} no healthy replica", count_have(number, "group")),
         false => format!("{} cannot fail over", count(number, "group")),
     };
     of_groups("one-copy", &groups, text, brief)

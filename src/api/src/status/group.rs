@@ -141,7 +141,7 @@ impl GroupStatus {
         });
         // The row of a replica has that as its reason.
         let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
-        let of_primary = quarantine.map(|why| format!("the primary is quarantined, and gets no orders: {why}"));
+        let of_primary = quarantine.map(|why| format!("the primary is quarantined and is not reconfigured: {why}"));
         Self {
             source: sources.source(),
             name: group.name.to_string(),

@@ -54,25 +54,25 @@ fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     }
     if row.stopped() > undecided {
         let text = format!(
-            "{} of {} pass no writes on: {}",
+            "{} of {} stopped relaying writes: {}",
             row.stopped() - undecided,
             count(row.pairs, "pair"),
             row.why_stopped()
         );
         found.push(finding(row, "joined-stopped", text, "is stopped"));
     } else if !report.faults.is_empty() {
-        found.push(finding(row, "joined-stopped", row.why_stopped(), "is held up"));
+        found.push(finding(row, "joined-stopped", row.why_stopped(), "is blocked"));
     }
     if report.behind_ms > BEHIND_MS_MAX {
         let text = format!(
-            "writes of {} have not reached the other region",
+            "replication to the other region lags by {}",
             format_duration(report.behind_ms)
         );
-        found.push(finding(row, "joined-behind", text, "is behind"));
+        found.push(finding(row, "joined-behind", text, "is lagging"));
     }
     if report.held > 0 {
         let text = format!(
-            "{} may differ, and no copy settles that by itself: cfgserver joined {}",
+            "{} may differ and cannot be settled automatically: cfgserver joined {}",
             count(report.held, "key"),
             shell::operand(name)
         );
@@ -80,11 +80,11 @@ fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     }
     if report.differing.first().is_some_and(|last| is_recent(last.at, now)) {
         let text = format!(
-            "{} differed without a reason, which is a defect of cfgserver: cfgserver joined {}",
+            "{} diverged for no known reason, which is a bug in cfgserver: cfgserver joined {}",
             count(report.defects, "key"),
             shell::operand(name)
         );
-        found.push(finding(row, "joined-differs", text, "had keys that differed"));
+        found.push(finding(row, "joined-differs", text, "had diverged keys"));
     }
     found
 }
@@ -96,23 +96,23 @@ fn wrong_clock(row: &JoinedRow, keepers: &[KeeperRow]) -> Option<Finding> {
     let times = present.filter_map(|keeper| Some((keeper.report.time?.0, keeper.report.address)));
     let text = match (times.clone().min().zip(times.max()), row.report.wrong_clock) {
         (Some(((earliest, slow), (latest, fast))), _) if latest - earliest > JOINED_CLOCK_SKEW_MS_MAX => format!(
-            "the clock of keeper {fast} is {} ahead of that of keeper {slow}: an older write can win",
+            "the clock of keeper {fast} is {} ahead of keeper {slow}: an older write can win",
             format_duration(latest - earliest)
         ),
         (_, Some((ms, primary))) => format!(
-            "the clock of {primary} differs by {} from that of the keepers: keys expire at the wrong time",
+            "the clock of {primary} differs from the keepers' clocks by {}: keys expire at the wrong time",
             format_duration(ms)
         ),
         _ => return None,
     };
-    Some(finding(row, "joined-clock", text, "has a wrong clock"))
+    Some(finding(row, "joined-clock", text, "has clock skew"))
 }
 
 fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     let (report, mut found) = (&row.report, Vec::new());
     if report.filling > 0 {
         let text = format!(
-            "{} of {} being filled: a region lacks keys",
+            "initial sync in progress for {} of {}: one region is missing keys",
             report.filling,
             count(row.pairs, "pair")
         );
@@ -125,7 +125,7 @@ fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         .map(|lost| lost.writes)
         .sum();
     if lost > 0 {
-        let text = format!("{} lost against the other region: cfgserver lost", count(lost, "write"));
+        let text = format!("{} lost in conflicts with the other region: cfgserver lost", count(lost, "write"));
         found.push(finding(row, "joined-outdated", text, ""));
     }
     if !report.unfit.is_empty() {
@@ -133,7 +133,7 @@ fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         found.push(finding(
             row,
             "joined-unfit",
-            format!("writes are not passed on: {names}"),
+            format!("unsupported writes are not relayed: {names}"),
             "",
         ));
     }
@@ -232,7 +232,7 @@ mod tests {
         assert!(
             text(31_000)
                 .unwrap()
-                .starts_with("the clock of keeper 10.1.0.5:1 is 30 s ahead of that of keeper 10.9.0.5:1")
+                .starts_with("the clock of keeper 10.1.0.5:1 is 30 s ahead of keeper 10.9.0.5:1")
         );
     }
 }

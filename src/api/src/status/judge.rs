@@ -97,7 +97,7 @@ fn describe(
         GroupHealth::OneCopy if sources.state.half_data(group) == Some(HalfData::Lost) => {
             let former = with_former_primary(sources, group);
             let or = former.map(|former| format!("; {former}")).unwrap_or_default();
-            format!("the primary was restarted, maybe without its data{or}")
+            format!("the primary was restarted, possibly without its data{or}")
         }
         GroupHealth::OneCopy => against_replicas(selection),
         GroupHealth::Unknown => unknown(primary).to_owned(),
@@ -192,8 +192,8 @@ fn why_not_replaced(
             format!("it is a replica of {other}: monitor that instance instead")
         }
         Some(held) => held.to_string(),
-        None if group.outage.is_none() => "the quorum has not agreed on it yet".to_owned(),
-        None => "a replica is being chosen".to_owned(),
+        None if group.outage.is_none() => "the quorum has not been reached yet".to_owned(),
+        None => "a replica is being selected".to_owned(),
     }
 }
 
@@ -203,7 +203,7 @@ fn with_former_primary(sources: &StatusInput<'_>, group: &Group) -> Option<Strin
     let former = sources.state.former_primary(group)?;
     let name = &group.name;
     Some(format!(
-        "{former} has its data as it was when the group was split: SENTINEL FAILOVER {name} ALLOW-OLD-DATA"
+        "{former} has the data from when the group was split: SENTINEL FAILOVER {name} ALLOW-OLD-DATA"
     ))
 }
 
@@ -223,7 +223,7 @@ fn against_replicas(selection: &Selection) -> String {
 
 fn unknown(primary: Option<&Sighting>) -> &'static str {
     match primary {
-        Some(sighting) if sighting.locked_out => "the primary refuses the login of the node, or has too many clients",
+        Some(sighting) if sighting.locked_out => "the primary rejects the node's credentials or has too many clients",
         _ => "the node has not seen all instances yet",
     }
 }

@@ -27,8 +27,7 @@ impl FleetStatus {
                 number => format!("{} ({first}, ...) have", count(number as u64, "group")),
             };
             let text = format!(
-                "{groups} no keeper: min-replicas-to-write counts only replicas that follow the primary itself, and too few others \
-                 stand in its region"
+                "{groups} no keeper: min-replicas-to-write counts only direct replicas of the primary, and its region has too few others"
             );
             self.notes.push(note("keeper-left-out", "note", text, &left_out));
         }
@@ -40,18 +39,18 @@ fn findings(keeper: &KeeperRow) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Some(ms) = keeper.silent_ms {
         let text = format!(
-            "silent for {}: replicas of other regions follow another one, or the primary",
+            "unreachable for {}: replicas in other regions replicate from another keeper or from the primary",
             format_duration(ms)
         );
-        found.push(("keeper-silent", text, "is silent"));
+        found.push(("keeper-silent", text, "is unreachable"));
     } else {
         if let Some((group, why)) = faults.first_key_value() {
-            let text = format!("cannot pass {} on: {group}: {why}", count(faults.len() as u64, "group"));
-            found.push(("keeper-fails", text, "fails"));
+            let text = format!("cannot forward {}: {group}: {why}", count(faults.len() as u64, "group"));
+            found.push(("keeper-fails", text, "is failing"));
         }
         if let Some(fault) = &keeper.report.disk_fault {
-            let text = format!("keeps nothing for a cut of the link: {fault}");
-            found.push(("keeper-disk", text, "has no disk"));
+            let text = format!("cannot store the backlog for a network partition: {fault}");
+            found.push(("keeper-disk", text, "has a disk error"));
         }
     }
     let finding = |(kind, text, brief): (&str, String, &str)| Finding {
@@ -95,8 +94,8 @@ mod tests {
         assert_eq!(
             texts,
             [
-                "keeper-fails: cannot pass 2 groups on: a: 10.1.0.1:6379: WRONGPASS",
-                "keeper-silent: silent for 5 s: replicas of other regions follow another one, or the primary",
+                "keeper-fails: cannot forward 2 groups: a: 10.1.0.1:6379: WRONGPASS",
+                "keeper-silent: unreachable for 5 s: replicas in other regions replicate from another keeper or from the primary",
             ]
         );
         assert!(status.notes.is_empty());

@@ -42,15 +42,15 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
         .count();
     // More than half of all voters decide.
     let spare = match up.checked_sub(voters.len() / 2 + 1) {
-        None => "without a majority nothing fails over".to_owned(),
-        Some(0) => "no other node may fail".to_owned(),
-        Some(spare) => format!("{spare} more may fail"),
+        None => "failover is impossible without a majority".to_owned(),
+        Some(0) => "the cluster cannot tolerate another node failure".to_owned(),
+        Some(spare) => format!("the cluster can lose {spare} more"),
     };
     let down: Vec<&NodeRow> = down.into_iter().filter(|node| !node.drained).collect();
     let text = match down.as_slice() {
         [node] => {
-            let silent = node.contact_ms.map(|ms| format!("silent for {}", format_duration(ms)));
-            let silent = silent.unwrap_or_else(|| "never heard".to_owned());
+            let silent = node.contact_ms.map(|ms| format!("unreachable for {}", format_duration(ms)));
+            let silent = silent.unwrap_or_else(|| "has never been reached".to_owned());
             format!("{} {silent}; {spare}", node.address)
         }
         _ => format!("are down; {spare}"),
@@ -76,10 +76,10 @@ pub(super) fn without_space(sources: &StatusInput<'_>) -> Option<Finding> {
         .chain(others)
         .collect();
     let free = node.disk_free.filter(|_| full == [node.id]);
-    let free = free.map_or_else(String::new, |bytes| format!(" ({} MiB are free)", bytes / MIB));
+    let free = free.map_or_else(String::new, |bytes| format!(" ({} MiB free)", bytes / MIB));
     let text = match full.len() {
-        1 => format!("the disk of its data directory is nearly full{free}: it may refuse changes; free some space"),
-        _ => "the disks of their data directories are nearly full: they may refuse changes; free some space".to_owned(),
+        1 => format!("its data disk is nearly full{free}: it may refuse changes; free up space"),
+        _ => "their data disks are nearly full: they may refuse changes; free up space".to_owned(),
     };
     let brief = |number| format!("{} a full disk", count_have(number, "node"));
     finding("disk-full", "node", full.iter(), text, brief)
@@ -95,8 +95,8 @@ pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding
     let mut notes = Vec::new();
     if !away.is_empty() {
         let text = match away.as_slice() {
-            [node] => format!("node {node} is away: its host is drained"),
-            nodes => format!("nodes {} are away: their hosts are drained", nodes.join(", ")),
+            [node] => format!("node {node} is offline: its host is drained"),
+            nodes => format!("nodes {} are offline: their hosts are drained", nodes.join(", ")),
         };
         notes.push(note("node-away", "drain", text, &[]));
     }
@@ -105,7 +105,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding
     if let Some(since) = sources.node.stalled_since {
         let stalled = format_duration(sources.now.since(since));
         let text = format!(
-            "node {} stalled {stalled} ago, and does not judge for now",
+            "node {} stalled {stalled} ago and has suspended failure detection for now",
             sources.node.id
         );
         notes.push(note("stalled", "note", text, &[]));
@@ -148,19 +148,19 @@ const COMPLAINT_RULES: [ComplaintRule; 6] = [
         "node-not-ready",
         |told| told.not_ready,
         "",
-        ["answers no lookups", "answer no lookups"],
+        ["is not answering lookups", "are not answering lookups"],
     ),
     (
         "stalled",
         |told| told.stalls,
-        " again and again: too little CPU, or a slow disk",
-        ["stands still", "stand still"],
+        " repeatedly: not enough CPU, or a slow disk",
+        ["stalls", "stall"],
     ),
     (
         "many-clients",
         |told| told.many_clients,
-        ": more are soon refused (--connections-max)",
-        ["has many clients", "have many clients"],
+        ": new connections will soon be refused (--connections-max)",
+        ["is near the connection limit", "are near the connection limit"],
     ),
     (
         "slow-subscribers",
@@ -171,8 +171,8 @@ const COMPLAINT_RULES: [ComplaintRule; 6] = [
     (
         "logins-denied",
         |told| told.denied_logins,
-        " lately: ACL LOG",
-        ["got many wrong passwords", "got many wrong passwords"],
+        " recently: ACL LOG",
+        ["has had many authentication failures", "have had many authentication failures"],
     ),
     (
         "certificate",

@@ -152,38 +152,37 @@ impl FleetStatus {
         let failed: Vec<&ProxyRow> = known.iter().copied().filter(|proxy| proxy.fails()).collect();
         let late: Vec<&ProxyRow> = known.iter().copied().filter(|proxy| proxy.is_late()).collect();
         let text = match failed.as_slice() {
-            [one] if one.hangs() => "runs, and does not answer its clients, says its agent",
-            [_] => "does not run, says its agent",
-            several if several.iter().any(|one| one.hangs()) => "do not run or do not answer, say their agents",
-            _ => "do not run, say their agents",
+            [one] if one.hangs() => "is running but not responding to clients, according to its agent",
+            [_] => "is not running, according to its agent",
+            several if several.iter().any(|one| one.hangs()) => "are not running or not responding, according to their agents",
+            _ => "are not running, according to their agents",
         };
         let failing = finding("proxy-fails", &failed, text.to_owned(), "failing");
         let text = late.first().map_or_else(String::new, |worst| {
             let longest = if late.len() > 1 { "up to " } else { "" };
-            format!("behind for {longest}{}", format_duration(worst.behind_ms()))
+            format!("outdated for {longest}{}", format_duration(worst.behind_ms()))
         });
-        let behind = finding("proxy-behind", &late, text, "behind");
+        let behind = finding("proxy-behind", &late, text, "outdated");
         let outrunning: Vec<&ProxyRow> = proxies.iter().filter(|proxy| proxy.later_ring().is_some()).collect();
         let pool = outrunning
             .first()
             .and_then(|proxy| proxy.later_ring())
             .unwrap_or_default();
         let text = format!(
-            "{} the ring of pool {pool}, which is later than the backup: apply the present fleet file (cfgserver apply FILE \
-             {})",
+            "{} the ring of pool {pool}, which is newer than the backup: apply the current fleet file (cfgserver apply FILE {})",
             if outrunning.len() == 1 { "keeps" } else { "keep" },
             shell::option("--allow-key-moves", pool)
         );
         let later = finding("proxy-ahead", &outrunning, text, "ahead of the backup");
-        let silent = finding("proxy-silent", &silent, silent_agents(&silent), "silent");
+        let silent = finding("proxy-silent", &silent, silent_agents(&silent), "not reporting");
         let away = away
             .iter()
             .filter(|proxy| proxy.is_agent_unreachable() || proxy.fails())
             .count() as u64;
         self.notes.extend((away > 0).then(|| {
             let text = match away {
-                1 => "1 proxy is away: its host is drained".to_owned(),
-                some => format!("{some} proxies are away: their hosts are drained"),
+                1 => "1 proxy is offline: its host is drained".to_owned(),
+                some => format!("{some} proxies are offline: their hosts are drained"),
             };
             findings::note("proxy-away", "drain", text, &[])
         }));
@@ -216,9 +215,9 @@ fn unrouted_finding(proxies: &[&ProxyRow], kind: &str, is_meant: fn(&&UnroutedRo
     let one = servers.next()?;
     let (server, address, group) = (&one.server, &one.address, &one.group);
     let what = match one.fails {
-        false => format!("{server} stays with {address} if group {group} fails over"),
-        true if one.why == UnroutedReason::NoReplica.word() => format!("reads of {server} fail: it has no replica"),
-        true => format!("writes to {server} fail: it stays with the former primary {address}"),
+        false => format!("{server} will still point to {address} if group {group} fails over"),
+        true if one.why == UnroutedReason::NoReplica.word() => format!("reads from {server} fail: it has no replica"),
+        true => format!("writes to {server} fail: it still points to the old primary {address}"),
     };
     let more = match servers.count() {
         0 => String::new(),
@@ -239,13 +238,14 @@ fn silent_agents(proxies: &[&ProxyRow]) -> String {
     let longest = proxies.iter().map(|proxy| proxy.silent_ms).max().unwrap_or(0);
     match proxies {
         [proxy] => format!(
-            "agent silent for {}, it follows no switch: start the agent, or, if the proxy is gone, cfgserver forget-proxy {}",
+            "agent unreachable for {}, so failovers are not picked up: start the agent or, if the proxy is gone, run \
+             cfgserver forget-proxy {}",
             format_duration(longest),
             shell::operand(&proxy.address)
         ),
         _ => format!(
-            "agents silent for up to {}, they follow no switch: start the agents, or, where a proxy is gone, cfgserver \
-             forget-proxy ADDRESS",
+            "agents unreachable for up to {}, so failovers are not picked up: start the agents or, if a proxy is gone, run \
+             cfgserver forget-proxy ADDRESS",
             format_duration(longest)
         ),
     }
@@ -308,7 +308,7 @@ mod tests {
         let late = status(vec![proxy("a", "runs", 0), proxy("b", "runs", 120_000)]);
         assert_eq!(late.health, Health::Degraded);
         assert_eq!(late.problems[0].what, "proxy b");
-        assert_eq!(late.problems[0].text, "behind for 2 min");
+        assert_eq!(late.problems[0].text, "outdated for 2 min");
         let failed = status(vec![proxy("a", "fails", 0), proxy("b", "fails", 0)]);
         assert_eq!(failed.problems[0].brief, "2 proxies are failing");
     }
@@ -325,7 +325,7 @@ mod tests {
             (problem.kind.as_str(), problem.what.as_str()),
             ("proxy-fails", "proxy b")
         );
-        assert_eq!(problem.text, "runs, and does not answer its clients, says its agent");
+        assert_eq!(problem.text, "is running but not responding to clients, according to its agent");
     }
 
     #[test]
@@ -352,7 +352,7 @@ mod tests {
             (problem.kind.as_str(), problem.what.as_str()),
             ("many-requests", "pool sigma")
         );
-        let text = "gets 51000 requests per second, more than requests-per-second = 50000 of the fleet file";
+        let text = "receives 51000 requests per second, more than requests-per-second = 50000 in the fleet file";
         assert_eq!(problem.text, text);
         assert_eq!(status(vec![sends("a", None)]).pools[0].requests_per_second, None);
     }
@@ -377,7 +377,7 @@ mod tests {
         let mut away = drained(&["10.1.0.7"]);
         away.add_proxies(silent());
         assert_eq!((away.health, away.problems.len()), (Health::Ok, 0));
-        assert_eq!(away.notes[1].text, "1 proxy is away: its host is drained");
+        assert_eq!(away.notes[1].text, "1 proxy is offline: its host is drained");
         let mut missing = drained(&["10.1.0.8"]);
         missing.add_proxies(silent());
         assert_eq!(missing.problems[0].kind, "proxy-silent");
@@ -398,7 +398,7 @@ mod tests {
             );
             let text = &status.problems[0].text;
             assert!(
-                text.starts_with("agent silent for 3 min") && text.ends_with("cfgserver forget-proxy a"),
+                text.starts_with("agent unreachable for 3 min") && text.ends_with("cfgserver forget-proxy a"),
                 "{text}"
             );
         }

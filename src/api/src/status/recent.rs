@@ -38,12 +38,12 @@ fn lost_writes(sources: &StatusInput<'_>) -> Option<Finding> {
     let recent: Vec<_> = recent.collect();
     let text = match recent.as_slice() {
         [(group, found, ms)] => format!(
-            "{}, found {} ago: cfgserver lost {}",
+            "{}, detected {} ago: cfgserver lost {}",
             format_loss(&found.loss),
             format_duration(*ms),
             shell::operand(group)
         ),
-        _ => "have lost writes with a change of their primary: cfgserver lost".to_owned(),
+        _ => "lost writes when their primaries changed: cfgserver lost".to_owned(),
     };
     let names = recent.iter().map(|(name, ..)| name);
     finding("lost-writes", "group", names, text, |number| {
@@ -70,13 +70,13 @@ fn given_up(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Option<Finding> {
     let text = match names.first() {
         Some(name) if names.len() == 1 => {
             format!(
-                "a change of its primary was given up lately: cfgserver history {}",
+                "a failover or switchover was aborted recently: cfgserver history {}",
                 shell::operand(name)
             )
         }
-        _ => "changes of their primaries were given up lately: cfgserver history".to_owned(),
+        _ => "failovers or switchovers were aborted recently: cfgserver history".to_owned(),
     };
     finding("given-up", "group", names.iter(), text, |number| {
-        count_with_verb(number, "group", ["kept its primary", "kept their primaries"])
+        count_with_verb(number, "group", ["had an aborted primary change", "had aborted primary changes"])
     })
 }

@@ -280,7 +280,7 @@ impl RedisClustersSummary {
             "NAME"
         };
         let text = format!(
-            "notes about places or settings: cfgserver status {}",
+            "notes on placement or settings: cfgserver status {}",
             shell::operand(name)
         );
         let note = finding("redis-cluster-notes", "redis cluster", noted.iter(), text, |_| {

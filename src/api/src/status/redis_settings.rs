@@ -35,8 +35,8 @@ impl FleetStatus {
                 let stopped = Finding {
                     kind: "rollout-stopped".to_owned(),
                     what: format!("instance {instance}"),
-                    text: format!("{reason}: the roll-out of Redis settings stopped at {group}"),
-                    brief: "a roll-out of settings stopped".to_owned(),
+                    text: format!("{reason}: the rollout of Redis settings stopped at {group}"),
+                    brief: "a settings rollout stopped".to_owned(),
                     count: 1,
                     names: vec![instance.to_string()],
                 };
@@ -44,17 +44,17 @@ impl FleetStatus {
             }
             Some(RolloutStage::Soaking { first, .. }) => {
                 let left = format_duration(report.soak_left_ms);
-                let text = format!("{} has new Redis settings, the others get them in {left}", first.group);
+                let text = format!("{} has the new Redis settings; the rest get them in {left}", first.group);
                 self.notes.push(note("rollout", 1, text));
             }
             Some(RolloutStage::Begun | RolloutStage::First(_) | RolloutStage::Rest) => {
                 let instances = count(report.instances, "instance");
                 let others = match report.paused {
-                    true => "the others wait: planned work is paused",
-                    false => "the others get them now",
+                    true => "the rest are on hold: maintenance is paused",
+                    false => "the rest are being updated",
                 };
                 let text = format!(
-                    "{} of {instances} have their Redis settings, {others}",
+                    "{} of {instances} have the desired Redis settings; {others}",
                     report.as_wanted
                 );
                 self.notes
@@ -77,8 +77,8 @@ impl FleetStatus {
         }
         if let Some(first) = report.unsaved.first() {
             let number = report.unsaved.len() as u64;
-            let instances_lose = count_with_verb(number, "instance", ["loses", "lose"]);
-            let text = format!("{instances_lose} settings at a restart, such as {first}: CONFIG REWRITE fails");
+            let instances_lose = count_with_verb(number, "instance", ["will lose", "will lose"]);
+            let text = format!("{instances_lose} settings on restart, such as {first}: CONFIG REWRITE fails");
             self.notes.push(note("settings-unsaved", number, text));
         }
     }

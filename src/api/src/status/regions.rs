@@ -142,18 +142,18 @@ impl<'a> RegionScan<'a> {
         let text = match self.lacking.first_key_value() {
             Some((region, groups)) if self.lacking.len() == 1 => match groups.as_slice() {
                 [group] => format!(
-                    "could not take {group} over, and has no good copy of it: cfgserver status {}",
+                    "has no healthy replica of {group} and could not take it over: cfgserver status {}",
                     shell::operand(group)
                 ),
                 _ => format!(
-                    "could not take {} over, and has no good copies of them: cfgserver region switch {}",
+                    "has no healthy replica of {} and could not take them over: cfgserver region switch {}",
                     count(groups.len() as u64, "group"),
                     shell::operand_with(region, "--check")
                 ),
             },
-            _ => "could not take all groups over, and have no good copies of some: cfgserver region".to_owned(),
+            _ => "have no healthy replica of some groups and could not take them over: cfgserver region".to_owned(),
         };
-        let brief = |number| format!("{} could not take over", count(number, "region"));
+        let brief = |number| format!("{} not ready for a takeover", count_are(number, "region"));
         finding("region-not-ready", "region", self.lacking.keys(), text, brief)
     }
 
@@ -164,13 +164,13 @@ impl<'a> RegionScan<'a> {
         let advice = self.too_old.as_deref().unwrap_or("cfgserver region");
         let text = match late.as_slice() {
             [(_, row)] => format!(
-                "is behind: its copy of {} lacks the writes of {}: {advice}",
+                "is lagging: its replica of {} lags by {}: {advice}",
                 row.furthest,
                 format_duration(row.behind_ms)
             ),
-            _ => format!("are behind: {advice}"),
+            _ => format!("are lagging: {advice}"),
         };
-        let brief = |number| format!("{} behind", count_are(number, "region"));
+        let brief = |number| format!("{} lagging", count_are(number, "region"));
         finding(
             "region-behind",
             "region",

@@ -11,13 +11,13 @@ pub(super) fn too_many(pools: &[PoolRow]) -> Option<Finding> {
     let above: Vec<&PoolRow> = pools.iter().filter(is_above).collect();
     let text = match above.as_slice() {
         [pool] => format!(
-            "gets {} requests per second, more than requests-per-second = {} of the fleet file",
+            "receives {} requests per second, more than requests-per-second = {} in the fleet file",
             pool.requests_per_second.unwrap_or_default(),
             pool.requests_limit
         ),
-        _ => "get more than requests-per-second of the fleet file: cfgserver status pools".to_owned(),
+        _ => "exceed requests-per-second in the fleet file: cfgserver status pools".to_owned(),
     };
-    let brief = |number| count_with_verb(number, "pool", ["gets too many requests", "get too many requests"]);
+    let brief = |number| count_with_verb(number, "pool", ["receives too many requests", "receive too many requests"]);
     let names = above.iter().map(|pool| &pool.name);
     findings::finding("many-requests", "pool", names, text, brief)
 }

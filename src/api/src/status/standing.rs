@@ -11,7 +11,7 @@ pub(super) fn only_watches(state: &State) -> Option<Finding> {
         kind: "only-watches".to_owned(),
         what: "this cluster".to_owned(),
         text: format!("{standing}; to let it act: cfgserver changes resume"),
-        brief: "the cluster only watches".to_owned(),
+        brief: "the cluster is only observing".to_owned(),
         count: 1,
         names: Vec::new(),
     })

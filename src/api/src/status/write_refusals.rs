@@ -34,19 +34,19 @@ fn read_only(sources: &StatusInput<'_>, group: &Group, primary: &Sighting) -> Op
 pub(super) fn in_words(refusal: WriteRefusal) -> String {
     match refusal {
         WriteRefusal::Memory { used, limit } => format!(
-            "OOM: {} of maxmemory are used, and nothing can be evicted",
+            "OOM: {} of maxmemory in use, and nothing can be evicted",
             format_size_progress(used, limit)
         ),
         WriteRefusal::AppendOnlyFile => "MISCONF: its append-only file cannot be written".to_owned(),
         WriteRefusal::Snapshot => "MISCONF: its last snapshot failed".to_owned(),
         WriteRefusal::Replicas { in_sync: 0 } => {
-            "NOREPLICAS: no replica is in sync, and min-replicas-to-write asks for some".to_owned()
+            "NOREPLICAS: no replica is in sync, but min-replicas-to-write requires at least one".to_owned()
         }
         WriteRefusal::Replicas { in_sync } => {
-            format!("NOREPLICAS: {in_sync} in sync, and min-replicas-to-write asks for more")
+            format!("NOREPLICAS: {in_sync} in sync, but min-replicas-to-write requires more")
         }
         WriteRefusal::Connections { limit } => {
-            format!("maxclients: new connections are refused, because there are {limit} already")
+            format!("maxclients: new connections are refused because the limit of {limit} is reached")
         }
     }
 }

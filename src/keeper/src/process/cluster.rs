@@ -27,7 +27,7 @@ pub(super) async fn poll_nodes(keeper: Arc<Keeper>) {
                 loop {
                     match ask(&keeper, &mut link, &mut digest).await {
                         Ok(()) if faults > 0 => {
-                            info!(target: "cfgserver::keeper", node = %place, "a node replies again");
+                            info!(target: "cfgserver::keeper", node = %place, "a node is reachable again");
                             faults = 0;
                         }
                         Ok(()) => {}
@@ -41,7 +41,7 @@ pub(super) async fn poll_nodes(keeper: Arc<Keeper>) {
         faults += 1;
         if faults == nodes.addresses.len() {
             // What is followed stays so.
-            warn!(target: "cfgserver::keeper", node = %place, %why, "no node replies");
+            warn!(target: "cfgserver::keeper", node = %place, %why, "no node is reachable");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -68,7 +68,7 @@ async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyh
             Some(why) => bail!(why),
             None => bail!("{text}"),
         },
-        _ => bail!("an unexpected reply"),
+        _ => bail!("unexpected reply"),
     }
     *lock(&keeper.joined.last_node_reply) = keeper.clock.now();
     // Without a leader nothing is decided, and that passes.

@@ -29,7 +29,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const RDB_HEADER_BYTES: usize = 9;
 
 fn lost(error: std::io::Error) -> String {
-    format!("the replica has left: {error}")
+    format!("the replica disconnected: {error}")
 }
 
 /// Awaits `wanted` while sending keepalives to the replica.
@@ -54,14 +54,14 @@ pub(super) async fn forward_full_resync(
     // A copy fills the link between the regions: few at a time.
     let _turn = while_waiting(stream, keeper.copies.acquire()).await?;
     if !keeper.allow_full_resync(address) {
-        return Err("the replica has had one just now".to_owned());
+        return Err("the replica has just had a full resync".to_owned());
     }
     let target = |address| InstanceTarget::new(address, &kept.desired.borrow().login).with_tls(&keeper.config.tls);
     let receiver = connect_and_info(&target(address)).await.map(|(_, info)| info.release);
     let (source, link) = choose(keeper, kept, address, receiver.as_ref()).await?;
     let begun = FullSyncLink::begin(link, replica.version(), replica.capabilities());
     let begun = while_waiting(stream, tokio::time::timeout(READ_TIMEOUT, begun)).await?;
-    let begun = begun.map_err(|_| format!("{source} does not begin a copy"))?;
+    let begun = begun.map_err(|_| format!("{source} did not start the full resync"))?;
     let mut copy = begun.map_err(|error| format!("{source}: {error}"))?;
     let next = copy.offset + 1;
     let generation = {
@@ -71,7 +71,7 @@ pub(super) async fn forward_full_resync(
             history.extent().offer(&copy.replid, next),
             PsyncOffer::Continue | PsyncOffer::Ahead
         ) {
-            return Err("the history of the keeper does not go on from the copy".to_owned());
+            return Err("the keeper's history does not continue from the snapshot".to_owned());
         }
         history.generation
     };
@@ -98,10 +98,10 @@ pub(super) async fn forward_full_resync(
     {
         keeper.note_unloadable(address, source);
         return Err(format!(
-            "{address} ({receiver}) cannot load the data of {source}, which have version {version}"
+            "{address} ({receiver}) cannot load the data of {source}, which has RDB version {version}"
         ));
     }
-    info!(target: "cfgserver::keeper", group = %kept.name, instance = %source, replica = %address, "passing a copy on");
+    info!(target: "cfgserver::keeper", group = %kept.name, instance = %source, replica = %address, "forwarding a full resync");
     stream.write_all(end.header_line().as_bytes()).await.map_err(lost)?;
     stream.write_all(&first).await.map_err(lost)?;
     while let Some(bytes) = received(source, copy.next()).await? {
@@ -120,7 +120,7 @@ pub(super) async fn forward_full_resync(
 /// Awaits the next part of the RDB transfer, with a timeout.
 async fn received<T, E: Display>(source: Address, part: impl Future<Output = Result<T, E>>) -> Result<T, String> {
     let part = tokio::time::timeout(READ_TIMEOUT, part).await;
-    let part = part.map_err(|_| format!("{source} is silent"))?;
+    let part = part.map_err(|_| format!("{source} is not responding"))?;
     part.map_err(|error| format!("{source}: {error}"))
 }
 
@@ -132,7 +132,7 @@ async fn choose(
     replica: Address,
     receiver: Option<&ServerRelease>,
 ) -> Result<(Address, Link), String> {
-    let connected = kept.source().connected.ok_or("no instance sends its stream")?.0;
+    let connected = kept.source().connected.ok_or("no instance is sending its replication stream")?.0;
     let group = kept.desired.borrow().clone();
     let others = group.sources.iter().copied().filter(|other| *other != connected);
     let target = |source| InstanceTarget::new(source, &group.login).with_tls(&keeper.config.tls);
@@ -141,14 +141,14 @@ async fn choose(
         None => None,
     };
     let mut newer = None;
-    let mut why = "no instance has a copy".to_owned();
+    let mut why = "no instance can provide a full resync".to_owned();
     for source in std::iter::once(connected).chain(others) {
         if keeper.is_unloadable(replica, source) {
             why = format!("{replica} cannot load the data of {source}");
             continue;
         }
         let Some((link, info)) = connect_and_info(&target(source)).await else {
-            why = format!("{source} does not reply");
+            why = format!("{source} is not responding");
             continue;
         };
         if counts_keepers(&info) || info.is_syncing_or_loading() {

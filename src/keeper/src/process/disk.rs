@@ -44,12 +44,12 @@ pub(super) async fn save(keeper: Arc<Keeper>) {
         let (fault, now) = (saving.await.ok().flatten(), keeper.clock.now());
         if let Some(error) = fault {
             if faulty_at.is_none() {
-                warn!(target: "cfgserver::keeper", %error, "the disk fails: only the newest bytes of each group are kept, in memory");
+                warn!(target: "cfgserver::keeper", %error, "disk error: keeping only the newest bytes of each group, in memory");
             }
             faulty_at = Some(now);
             *lock(&keeper.disk_fault) = Some(format!("the disk fails: {error}"));
         } else if faulty_at.is_some_and(|at| now.since(at) >= FAULT_MS) {
-            info!(target: "cfgserver::keeper", "the disk works again");
+            info!(target: "cfgserver::keeper", "the disk is working again");
             faulty_at = None;
             *lock(&keeper.disk_fault) = None;
         }
@@ -60,7 +60,7 @@ pub(super) async fn save(keeper: Arc<Keeper>) {
 pub(super) async fn save_at_exit(keeper: &Keeper) {
     let (groups, folder, now) = (keeper.groups(), keeper.config.dir.clone(), keeper.clock.wall());
     if let Ok(Some(error)) = tokio::task::spawn_blocking(move || flush(&groups, &folder, now)).await {
-        warn!(target: "cfgserver::keeper", %error, "the newest writes cannot be saved");
+        warn!(target: "cfgserver::keeper", %error, "cannot save the newest writes");
     }
 }
 

@@ -84,7 +84,7 @@ impl Keeper {
         let names: BTreeSet<String> = wanted.groups.keys().map(folder_of).collect();
         let leaving = tokio::task::spawn_blocking(move || left_behind::archive_unassigned(&dir, &names, now));
         if let Ok(Err(error)) = leaving.await {
-            warn!(target: "cfgserver::keeper", %error, "the histories of earlier groups cannot be kept");
+            warn!(target: "cfgserver::keeper", %error, "cannot archive the histories of previously assigned groups");
         }
     }
 
@@ -105,13 +105,13 @@ impl Keeper {
             others
         };
         for (name, (kept, tasks)) in others {
-            info!(target: "cfgserver::keeper", group = %name, "not needed here any more");
+            info!(target: "cfgserver::keeper", group = %name, "group is no longer assigned to this keeper");
             tasks.shut_down(STOP_TIMEOUT).await;
             kept.update_history(HistoryBuffer::invalidate_readers);
             let now = self.clock.wall();
             let leaving = tokio::task::spawn_blocking(move || kept.archive(None, now));
             if let Ok(Err(error)) = leaving.await {
-                warn!(target: "cfgserver::keeper", group = %name, %error, "its history cannot be kept");
+                warn!(target: "cfgserver::keeper", group = %name, %error, "cannot archive the group's history");
             }
         }
         for (name, group) in &wanted.groups {
@@ -136,8 +136,8 @@ impl Keeper {
             let kept = match tokio::task::spawn_blocking(move || HostedGroup::open(own, group, folder, now)).await {
                 Ok(Ok(kept)) => Arc::new(kept),
                 Ok(Err(error)) => {
-                    warn!(target: "cfgserver::keeper", group = %name, %error, "its folder cannot be used");
-                    let why = format!("its folder cannot be used: {error}");
+                    warn!(target: "cfgserver::keeper", group = %name, %error, "cannot use the group's directory");
+                    let why = format!("cannot use its directory: {error}");
                     lock(&self.groups).unusable.insert(name.clone(), why);
                     continue;
                 }
@@ -174,7 +174,7 @@ impl Keeper {
             }
         }
         for (name, _) in wanted.groups.iter().filter(|(_, group)| group.login.tls && !can_accept) {
-            let why = "it speaks TLS, and the keeper has no certificate: --tls-cert-file";
+            let why = "it uses TLS, but the keeper has no certificate: --tls-cert-file";
             faults.entry(name.clone()).or_insert_with(|| why.to_owned());
         }
         if all.len() < wanted.groups.len() {

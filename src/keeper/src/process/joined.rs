@@ -47,7 +47,7 @@ const REPLACED_BACKOFF: Duration = Duration::from_secs(2);
 /// Why a relay stopped or could not start.
 #[derive(Debug, thiserror::Error)]
 enum RelayStopReason {
-    #[error("no side is known to have all data")]
+    #[error("neither side is known to have all the data")]
     Undecided,
     #[error("another relay has claimed a side")]
     Replaced,
@@ -115,7 +115,7 @@ pub(super) async fn reconcile_relays(keeper: Arc<Keeper>) {
     let mut saved = listed
         .unwrap_or_else(|error| Err(error.into()))
         .unwrap_or_else(|error| {
-            warn!(target: "cfgserver::keeper", %error, "the saved writes of joined pools cannot be listed");
+            warn!(target: "cfgserver::keeper", %error, "cannot list the saved writes of joined pools");
             SavedFiles::new()
         });
     while let Ok(Some(now)) = wanted.wait_for(Option::is_some).await.map(|now| now.clone()) {
@@ -142,7 +142,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment, saved: &mut Save
         ended
     };
     for (group, given) in ended {
-        info!(target: "cfgserver::keeper", %group, "its relay is not needed here any more");
+        info!(target: "cfgserver::keeper", %group, "relay is no longer assigned to this keeper");
         given.tasks.shut_down(STOP_TIMEOUT).await;
         let joined = given.pair.borrow().joined.clone();
         lock(&work.earlier)
@@ -197,14 +197,14 @@ async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair
         let Err(halt) = tokio::select! {
             ended = running => ended,
             changed = wanted.wait_for(|now| !is_same_task(now, &pair)) => match changed {
-                Ok(_) => Err(RelayStopReason::Restart("a group has another primary or login, or is to be flushed")),
+                Ok(_) => Err(RelayStopReason::Restart("a group has a new primary or new credentials, or is about to be flushed")),
                 Err(_) => return,
             },
         };
         let (joined, server, why) = (&pair.joined, &pair.server, halt.to_string());
         match (lock(&account).record_stop(&halt, keeper.clock.now()), &halt) {
             (_, RelayStopReason::Restart(_)) => {
-                info!(target: "cfgserver::keeper", joined, server, why, "relay begins anew")
+                info!(target: "cfgserver::keeper", joined, server, why, "relay restarting")
             }
             (true, _) => warn!(target: "cfgserver::keeper", joined, server, why, "relay stopped"),
             (false, _) => {}

@@ -169,12 +169,12 @@ pub(super) async fn recover_lost_writes(keeper: Arc<Keeper>) {
             Ok(Ok(found)) => {
                 for (name, lost) in &found {
                     let (writes, file) = (lost.count.writes, &lost.file);
-                    info!(target: "cfgserver::keeper", group = %name, writes, file, "saved what a switch has lost");
+                    info!(target: "cfgserver::keeper", group = %name, writes, file, "saved the writes lost in a failover");
                 }
                 lock(&keeper.lost).extend(found);
             }
             Ok(Err(error)) => {
-                warn!(target: "cfgserver::keeper", %error, "what switches have lost cannot be saved");
+                warn!(target: "cfgserver::keeper", %error, "cannot save the writes lost in failovers");
             }
             Err(_) => {}
         }
@@ -202,7 +202,7 @@ fn save(
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(target: "cfgserver::keeper", group = %name, %error, "what a switch has lost cannot be saved");
+                    warn!(target: "cfgserver::keeper", group = %name, %error, "cannot save the writes lost in a failover");
                 }
             }
         }
@@ -297,7 +297,7 @@ fn commands(
             }
         };
         read().unwrap_or_else(|error| {
-            warn!(target: "cfgserver::keeper", %error, next, "what follows of a lost history cannot be read");
+            warn!(target: "cfgserver::keeper", %error, next, "cannot read the rest of a lost history");
             None
         })
     })

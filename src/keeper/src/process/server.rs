@@ -276,12 +276,12 @@ async fn synchronise(
         _ => match copy::forward_full_resync(keeper, &kept, address, replica, &mut stream).await {
             Ok(begin) => begin,
             Err(why) => {
-                warn!(target: "cfgserver::keeper", group = %kept.name, why, "no copy was passed on");
+                warn!(target: "cfgserver::keeper", group = %kept.name, why, "cannot forward a full resync");
                 return Ok(());
             }
         },
     };
-    info!(target: "cfgserver::keeper", group = %kept.name, replica = %address, from = begin.from, "passing the stream on");
+    info!(target: "cfgserver::keeper", group = %kept.name, replica = %address, from = begin.from, "forwarding the replication stream");
     kept.replicas.fetch_add(1, Ordering::Relaxed);
     let ended = pass_on(&kept, stream, begin).await;
     kept.replicas.fetch_sub(1, Ordering::Relaxed);

@@ -115,7 +115,7 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
             } else {
                 faults.join("; ")
             };
-            warn!(target: "cfgserver::keeper", group = %kept.name, fault, "no instance sends its stream");
+            warn!(target: "cfgserver::keeper", group = %kept.name, fault, "no instance is sending its replication stream");
         }
         failures = failures.saturating_add(1);
         let pause = RETRY * failures.min(25);
@@ -147,7 +147,7 @@ async fn receive(
         connected: Some((target.address, clock.now())),
         ..UpstreamStatus::default()
     });
-    info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "receiving its stream");
+    info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "receiving the replication stream");
     tokio::select! {
         why = pass(kept, &mut link, target, is_primary) => why,
         () = monitor_primary(kept, target, followed), if is_primary => Err(UpstreamError::CountsKeeper),
@@ -183,14 +183,14 @@ async fn connect(
     if begins_anew && !has.is_empty() {
         warn!(
             target: "cfgserver::keeper", group = %kept.name, instance = %target.address,
-            "another history begins: replicas need a copy of all data"
+            "new replication history: replicas need a full resync"
         );
     }
     if !has.is_empty() && (begins_anew || from < has.next) {
         let (kept, now) = (kept.clone(), clock.wall());
         let leaving = tokio::task::spawn_blocking(move || kept.archive((!begins_anew).then_some(from), now));
         if let Ok(Err(error)) = leaving.await {
-            warn!(target: "cfgserver::keeper", group = %name, %error, "what the primary does not have cannot be kept");
+            warn!(target: "cfgserver::keeper", group = %name, %error, "cannot archive the writes that the primary is missing");
         }
     }
     kept.update_history(|history| {
@@ -396,7 +396,7 @@ pub(super) async fn monitor_primary(kept: &HostedGroup, target: &InstanceTarget,
             return;
         }
         if primary.is_stopping {
-            info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "the primary stops");
+            info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "the primary is shutting down");
             kept.acknowledged.set_stopping(true);
         }
         if primary.awaits_keeper && may_end_failover {
@@ -404,11 +404,11 @@ pub(super) async fn monitor_primary(kept: &HostedGroup, target: &InstanceTarget,
                 Ok(Reply::Error(error)) if error.starts_with("ERR") => {} // It has ended by itself.
                 Ok(Reply::Error(error)) => {
                     may_end_failover = false;
-                    warn!(target: "cfgserver::keeper", group = %kept.name, %error, "a FAILOVER without a replica cannot be ended");
+                    warn!(target: "cfgserver::keeper", group = %kept.name, %error, "cannot abort a FAILOVER that has no replica");
                 }
                 _ => {
                     let instance = target.address;
-                    info!(target: "cfgserver::keeper", group = %kept.name, %instance, "ended a FAILOVER: no replica follows the primary");
+                    info!(target: "cfgserver::keeper", group = %kept.name, %instance, "aborted a FAILOVER: the primary has no replica");
                 }
             }
         }

@@ -51,10 +51,10 @@ impl SwitchMethod {
 
     /// Returns the remarks that apply to the whole config file.
     pub(super) fn lines(&self, template: &Template) -> Vec<String> {
-        const COSTS: &str = "each new primary restarts the proxy, which closes all connections of clients";
+        const COSTS: &str = "every primary change restarts the proxy, which closes all client connections";
         let all = match self {
             Self::Names => None,
-            Self::Restarts => Some(format!("{COSTS}. Without restarts: names = true in [proxy]")),
+            Self::Restarts => Some(format!("{COSTS}. To avoid restarts: names = true in [proxy]")),
             Self::OnlyRestarts(fault) => Some(format!("{COSTS}: {fault}")),
             Self::ProxyNative => return Vec::new(),
         };
@@ -66,9 +66,9 @@ impl SwitchMethod {
             Some(match hung_connections_max? {
                 0 => format!(
                     "pool {pool} has no timeout: when a primary hangs, its clients wait until the agent restarts the proxy. With \
-                     timeout: 400 they wait for 0.4 s"
+                     timeout: 400 they wait only 0.4 s"
                 ),
-                _ => format!("pool {pool} has several server_connections: when a primary hangs, the agent restarts the proxy"),
+                _ => format!("pool {pool} has multiple server_connections: when a primary hangs, the agent restarts the proxy"),
             })
         });
         all.into_iter().chain(without_limit).collect()
@@ -87,14 +87,14 @@ impl SwitchMethod {
             return String::new();
         }
         if FollowMethod::of(template, &server.pool) == FollowMethod::Restart {
-            return ", by restarts: servers in brackets have no names, write one a line".to_owned();
+            return ", with restarts: servers in brackets cannot use host names, write one per line".to_owned();
         }
         let port = server.primary().map(|address| address.port);
         let members = table.members.get(group).into_iter().flatten();
         let others: BTreeSet<u16> = members.map(|address: &Address| address.port).collect();
         match others.iter().find(|other| Some(**other) != port) {
-            Some(other) => format!(", by its name, and by a restart when its primary moves to port {other}"),
-            None => ", by its name".to_owned(),
+            Some(other) => format!(", by host name, but with a restart if its primary moves to port {other}"),
+            None => ", by host name".to_owned(),
         }
     }
 }

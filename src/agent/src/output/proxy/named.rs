@@ -43,10 +43,10 @@ type NameTargets = BTreeMap<String, Address>;
 type PoolInstances = BTreeSet<(String, Address)>;
 
 const UNSEEN: &str =
-    "the connections of the proxy cannot be seen: the agent must run as its user or as root, on its host";
+    "cannot inspect the proxy's connections: the agent must run on the same host, as the proxy's user or as root";
 
 const REOPENED: &str =
-    "the proxy goes on connecting to a former primary: it has another hosts file, or a cache keeps the address";
+    "the proxy keeps connecting to an old primary: it uses a different hosts file, or the address is cached";
 
 /// The state of host-name mode: the servers' names and the addresses that they resolve to.
 pub(super) struct NamedServers {
@@ -132,7 +132,7 @@ impl NamedServers {
         if self.fault.is_none()
             && let Err(fault) = self.hosts.write(&meanings(places.iter().chain(&self.former_places)))
         {
-            warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
+            warn!(target: "cfgserver::agent", fault, "using addresses instead of host names for servers");
             self.fault = Some(fault);
         }
         if self.fault.is_some() {
@@ -234,7 +234,7 @@ fn release_fault(shown: &str) -> Option<String> {
     let release = shown.split("nutcracker-").nth(1)?.split_whitespace().next()?;
     let mut numbers = release.split(['.', '-']).map(|number| number.parse().unwrap_or(0));
     let numbers: [u64; 3] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
-    (numbers < MIN_PROXY_VERSION).then(|| format!("the proxy has release {release}, and follows names from 0.4.1 on"))
+    (numbers < MIN_PROXY_VERSION).then(|| format!("the proxy is version {release}, but host names require 0.4.1 or later"))
 }
 
 /// Returns the proxy's `--version` output.
@@ -272,7 +272,7 @@ impl ManagedProxy {
             named.places = known.filter(|(name, _)| present.names().contains(name)).collect();
         }
         if let Some(fault) = names_fault(&self.proxy, &self.commands).await {
-            warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
+            warn!(target: "cfgserver::agent", fault, "using addresses instead of host names for servers");
             named.fault = Some(fault);
         }
     }
@@ -284,7 +284,7 @@ impl ManagedProxy {
             return;
         }
         if let Err(error) = HostsBlock::new(Path::new(HOSTS_FILE), &self.proxy.output).remove() {
-            warn!(target: "cfgserver::agent", file = HOSTS_FILE, %error, "cannot remove the names of servers");
+            warn!(target: "cfgserver::agent", file = HOSTS_FILE, %error, "cannot remove the server host names");
         }
     }
 
@@ -382,7 +382,7 @@ impl ManagedProxy {
     pub(super) async fn poll_names(&mut self) -> bool {
         let Some(named) = &mut self.named else { return false };
         if let Some(fault) = named.verify().await {
-            warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
+            warn!(target: "cfgserver::agent", fault, "using addresses instead of host names for servers");
             named.fault = Some(fault);
             return true;
         }
@@ -430,7 +430,7 @@ mod tests {
             None
         );
         assert_eq!(release_fault("This is nutcracker-0.4.1"), None);
-        assert!(release_fault("This is nutcracker-0.4.0").is_some_and(|fault| fault.contains("release 0.4.0")));
+        assert!(release_fault("This is nutcracker-0.4.0").is_some_and(|fault| fault.contains("version 0.4.0")));
         assert!(release_fault("This is nutcracker-0.3.0-rc1").is_some());
         assert_eq!(release_fault(""), None, "it does not say");
     }

@@ -26,9 +26,9 @@ fn a_file_without_valid_pools_is_refused() {
     refused(N, "a:\n  b: [1\nc: 2\n", 3, "not YAML");
     refused(N, "a:\n\tb: 1\n", 2, "not YAML");
     refused(N, "a: 1\n", 1, "pool 'a' has no settings");
-    refused(N, "a:\n  b: 1\na:\n  b: 1\n", 3, "pool 'a' is given twice");
+    refused(N, "a:\n  b: 1\na:\n  b: 1\n", 3, "pool 'a' is defined twice");
     refused(N, "a:\n  servers: x\n", 2, "not a list");
-    refused(N, "a:\n  Servers:\n   - b:1:1 c\n", 2, "write 'servers'");
+    refused(N, "a:\n  Servers:\n   - b:1:1 c\n", 2, "use 'servers'");
     refused(N, "a:\n  servers:\n   - b: c\n", 3, "not a list");
     refused(N, "a:\n  [b]: c\n", 2, "expected a name");
 }
@@ -39,7 +39,7 @@ fn yaml_that_the_proxies_do_not_support_is_refused() {
     refused(N, "a: &x\n  b: 1\n", 1, "anchors and aliases");
     refused(N, "a:\n  b: 1\n  c: *x\n", 3, "");
     refused(N, "a:\n  b: !!str 1\n", 2, "tags");
-    refused(N, "a:\n  b: 1\n---\nc:\n  d: 1\n", 3, "several documents");
+    refused(N, "a:\n  b: 1\n---\nc:\n  d: 1\n", 3, "multiple documents");
     refused(N, &format!("a:\n  b: {}", "[".repeat(20)), 2, "levels deep");
     refused(N, &format!("a:\n  b: {}", "[".repeat(100_000)), 2, "recursion limit");
     refused(N, &format!("a:\n{}", "- ".repeat(100_000)), 2, "");
@@ -77,7 +77,7 @@ fn invisible_characters_are_reported() {
     let error = Template::read(b"a:\n  servers:\n   - 10.0.0.1:1:1 caf\xe9\n", N).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "line 3: a character is not in UTF-8: save the file as UTF-8"
+        "line 3: invalid UTF-8: save the file as UTF-8"
     );
 }
 
@@ -92,7 +92,7 @@ fn pools_without_servers_are_reported() {
         (5, "pool 'b' has no servers: the agent does not change it"),
         (
             7,
-            "pool 'c' has no servers: its proxy follows Sentinel by itself and needs no agent",
+            "pool 'c' has no servers: its proxy is Sentinel-aware and needs no agent",
         ),
     ];
     assert_eq!(remarks, expected.map(|(line, text)| (line, text.to_owned())));
@@ -128,7 +128,7 @@ fn a_malformed_server_is_refused_with_its_line() {
         ProxyKind::Nutcracker,
         twice,
         5,
-        "'x' is given twice in pool 'a', first on line 3",
+        "'x' appears twice in pool 'a', first on line 3",
     );
 }
 

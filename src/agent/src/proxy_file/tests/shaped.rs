@@ -158,7 +158,7 @@ fn brackets_are_refused_only_if_lines_change() {
         shape(RingConfig::default(), &same[..1]),
     )
     .unwrap_err();
-    assert!(refused.contains("line 16: pool 'beta' has brackets"), "{refused}");
+    assert!(refused.contains("line 16: pool 'beta' uses brackets"), "{refused}");
     let odd = [("shard-a", 1, ""), ("shard-e", 1, ""), ("#odd", 1, "10.0.0.1:1")];
     let text = "beta:\n  listen: 127.0.0.1:1\n  servers:\n   - 10.0.0.6:6379:1 shard-a\n   - 10.0.0.6:6379:1 shard-e\n";
     let refused = reshape(ProxyKind::Nutcracker, text, "beta", shape(RingConfig::default(), &odd)).unwrap_err();

@@ -47,7 +47,7 @@ fn changes(changed: &OperatorChange, full: bool) -> Vec<String> {
     }
     if changed.left_out > 0 {
         lines.push(format!(
-            "~ and {} more, too many to keep",
+            "~ and {} more, too many to record",
             count(changed.left_out, "change")
         ));
     }
@@ -130,20 +130,20 @@ fn switch(switched: &SwitchRecord) -> String {
     let (switched_kind, kind) = (kind, kind.word());
     if let Some(fault) = fault {
         let after = promoted_ms.map_or_else(String::new, |ms| format!(" after {}", format_duration(ms)));
-        return format!("! group {group}: {from} was not replaced ({kind}), given up{after}: {fault}");
+        return format!("! group {group}: {from} was not replaced ({kind}), aborted{after}: {fault}");
     }
     let lost = lost.as_ref().map(|lost| text::format_loss(&lost.loss));
     if *switched_kind == SwitchKind::Stray {
         let lost = lost.unwrap_or_default();
-        return format!("~ group {group}: {from} was a primary as well, and follows again: {lost}");
+        return format!("~ group {group}: {from} was a second primary and is a replica again: {lost}");
     }
     let to = to.map_or_else(String::new, |to| to.to_string());
     let phases = [
-        outage_ms.map(|ms| format!("out for {}", format_duration(ms))),
-        opened_ms.map(|ms| format!("opened after {}", format_duration(ms))),
+        outage_ms.map(|ms| format!("unavailable for {}", format_duration(ms))),
+        opened_ms.map(|ms| format!("started after {}", format_duration(ms))),
         promoted_ms.map(|ms| format!("promoted after {}", format_duration(ms))),
-        followed_ms.map(|ms| format!("replicas followed after {}", format_duration(ms))),
-        (*left_behind > 0).then(|| format!("{} did not follow in time", count(*left_behind, "replica"))),
+        followed_ms.map(|ms| format!("replicas reconfigured after {}", format_duration(ms))),
+        (*left_behind > 0).then(|| format!("{} not reconfigured in time", count(*left_behind, "replica"))),
         lost,
     ];
     let phases: Vec<String> = phases.into_iter().flatten().collect();

@@ -37,7 +37,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|apply",
         usage: "<document> [<document> ...]",
-        summary: "Applies a fleet file, as cfgserver apply sends it.",
+        summary: "Applies a fleet file. Used by cfgserver apply.",
         since: "0.2.0",
         changes: cluster,
         run: Plain(fleet::apply),
@@ -45,7 +45,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|backup",
-        summary: "The whole state as a file, with all passwords, for cfgserver backup.",
+        summary: "Returns the entire state, including all passwords. Used by cfgserver backup.",
         since: "0.2.0",
         is_private: true,
         run: Plain(backup::backup),
@@ -55,7 +55,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         name: "cfg|balance",
         arity: -2,
         usage: "[CHECK] [REASON <text>]|CANCEL",
-        summary: "Spreads the primaries over hosts and zones again. With CHECK it only tells which would move.",
+        summary: "Rebalances primaries across hosts and zones. CHECK is a dry run that lists which would move.",
         since: "0.3.0",
         changes: cluster,
         run: Plain(balance::balance),
@@ -64,7 +64,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|by",
         usage: "<operator> [REASON <text>]",
-        summary: "Names the operator, and why, for the changes that follow on this connection: the history shows both.",
+        summary: "Sets the operator and reason that the history records for subsequent changes on this connection.",
         since: "0.2.0",
         run: Plain(author::by),
         ..EARLY_ROW
@@ -72,7 +72,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|changes",
         usage: "[[JSON] [<group>]|PAUSE [FOR <time>]|RESUME [<group>]|CANCEL <group>]",
-        summary: "Planned work that is left to do; or pauses all of it, lets it go on, or gives up the changes of a group.",
+        summary: "Lists pending maintenance operations, pauses or resumes maintenance, or cancels the changes of a group.",
         since: "0.2.0",
         changes: changes::changes,
         run: Plain(changes::planned),
@@ -81,7 +81,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|config",
         usage: "[<pattern>]",
-        summary: "Where the Redis instances differ in any setting, as JSON for cfgserver config. Secrets are not shown.",
+        summary: "Returns the settings that differ between Redis instances, as JSON for cfgserver config. Secrets are not shown.",
         since: "0.2.0",
         // The leader connects to all instances.
         changes: cluster,
@@ -93,7 +93,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         arity: -5,
         usage: "<host> [<host> ...] FOR <time> [REASON <text>] [PARTLY] [FULL-COPIES] [ALLOW-WRITE-LOSS] \
                 [IGNORE-PROXY <address> ...] [CHECK]",
-        summary: "Moves the primaries away from hosts before a reboot. With CHECK it only tells what speaks against it.",
+        summary: "Moves primaries off hosts before a reboot. CHECK is a dry run that lists any blockers.",
         since: "0.2.0",
         changes: cluster,
         run: Plain(changes::drain),
@@ -102,14 +102,14 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|explain",
         usage: "<group>",
-        summary: "Why a group is not failed over, or how far its failover is: votes, replicas, what holds it back.",
+        summary: "Explains why a group is not failing over, or the progress of its failover: votes, replicas and blockers.",
         run: Plain(explain::group),
         ..EARLY_ROW
     },
     Spec {
         name: "cfg|fleet",
         usage: "[APPLIED] [NAMES]",
-        summary: "The pools and groups as JSON, for cfgserver export. Passwords are not shown.",
+        summary: "Returns the pools and groups as JSON, for cfgserver export. Passwords are not shown.",
         since: "0.2.0",
         run: Plain(fleet::fleet),
         ..STATE_ROW
@@ -117,7 +117,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|get",
         usage: "(DEFAULTS|<pool>|<group>) [<pattern>]",
-        summary: "The settings of a group, or those that groups inherit, and where each value comes from.",
+        summary: "Returns the settings of a group, or those that groups inherit, with the source of each value.",
         since: "0.2.0",
         run: Plain(inherited::get),
         ..STATE_ROW
@@ -125,7 +125,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|groups",
         flags: &["admin"],
-        summary: "The groups with their settings, named as SENTINEL SET does. Passwords are not shown.",
+        summary: "Lists the groups and their settings, using the option names of SENTINEL SET. Passwords are not shown.",
         run: List(ListKind::Settings, groups::groups),
         ..CFG_ROW
     },
@@ -138,7 +138,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|history",
         usage: "[<object>] [COUNT <n>] [BEFORE <revision>] [AFTER <revision>] [SINCE <ms>] [FULL] [JSON]",
-        summary: "Who changed what, when and why, and how long each change of a primary took; the latest at the end.",
+        summary: "Shows who changed what, when and why, and how long each failover or switchover took, newest last.",
         since: "0.2.0",
         is_private: true,
         run: Plain(history::history),
@@ -147,7 +147,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|inherit",
         usage: "<group> <option> [<option> ...]",
-        summary: "Takes own settings of a group back: it inherits them again.",
+        summary: "Removes a group's own settings, so that it inherits them again.",
         since: "0.2.0",
         changes: cluster,
         run: Plain(inherited::inherit),
@@ -156,7 +156,8 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|joined",
         usage: "[<name> [COMPARE|BIG|FLUSH|FILL <pool>|CHECK [<time>]]]",
-        summary: "How far joined pools are, with their conflicts. Or compares them, copies big keys, fills a side, counts what does not fit. JSON.",
+        summary: "Returns lag and conflicts of joined pools as JSON; or compares them, copies big keys, starts an initial sync, \
+                  or counts incompatible writes.",
         since: "0.4.0",
         is_private: true,
         changes: joined::changes,
@@ -167,7 +168,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         name: "cfg|keeper",
         arity: -3,
         usage: "(LIST|GROUPS <ip:port> SINCE <digest>|REPORT <document>)",
-        summary: "All keepers. Or the groups that one follows, with their passwords, and how it is: for cfgserver keeper.",
+        summary: "Lists all keepers. GROUPS (a keeper's groups, with passwords) and REPORT (its state) are used by cfgserver keeper.",
         since: "0.3.0",
         is_private: true,
         run: Plain(keeper::keeper),
@@ -176,7 +177,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|leader",
         usage: "TRANSFER [<node-id>]",
-        summary: "Hands leadership over.",
+        summary: "Transfers leadership to another node.",
         changes: cluster,
         run: Plain(cfg::leader),
         ..EARLY_ROW
@@ -184,7 +185,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|locate",
         usage: "<pool> <key> [<key> ...]",
-        summary: "The server, the group and the primary that have a key, as proxies compute it.",
+        summary: "Returns the server, group and primary that own a key, as proxies compute them.",
         since: "0.2.0",
         run: Plain(pools::locate),
         ..STATE_ROW
@@ -192,7 +193,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|lost",
         usage: "[<group> [<file> <offset>]]",
-        summary: "The writes that failovers have lost, as JSON; or the saved commands of one of them, a part at a time.",
+        summary: "Returns the writes lost in failovers as JSON, or the saved commands of one failover, in chunks.",
         since: "0.3.0",
         is_private: true,
         run: Plain(lost::lost),
@@ -200,7 +201,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|metrics",
-        summary: "What this node knows and does, as text for Prometheus.",
+        summary: "Returns the metrics of this node in the Prometheus text format.",
         since: "0.2.0",
         run: Plain(metrics::metrics),
         ..EARLY_ROW
@@ -208,7 +209,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|monitor",
         usage: "<group> <ip> <port> <quorum> [<option> <value> ...]",
-        summary: "SENTINEL MONITOR and SENTINEL SET at once. A group that is there gets the settings that differ.",
+        summary: "Combines SENTINEL MONITOR and SENTINEL SET. If the group exists, updates the settings that differ.",
         changes: cluster,
         run: Plain(sentinel_write::configure),
         ..EARLY_ROW
@@ -217,21 +218,21 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         name: "cfg|node",
         arity: -3,
         usage: "(ADD <node-id> <host:port>|MOVE <node-id> <host:port>|REMOVE <node-id>)",
-        summary: "Adds a node that waits to join, takes over the new address of a node, or removes one.",
+        summary: "Adds a node that is waiting to join, changes the address of a node, or removes a node.",
         changes: cluster,
         run: Plain(cfg::node),
         ..EARLY_ROW
     },
     Spec {
         name: "cfg|nodes",
-        summary: "The nodes of the cluster.",
+        summary: "Lists the nodes of the cluster.",
         run: Plain(cfg::nodes),
         ..EARLY_ROW
     },
     Spec {
         name: "cfg|plan",
         usage: "<document> [<document> ...]",
-        summary: "What a fleet file would change, as cfgserver plan asks it. Nothing is done.",
+        summary: "Returns what a fleet file would change, without applying it. Used by cfgserver plan.",
         since: "0.2.0",
         // The leader connects to the instances that the file names.
         changes: cluster,
@@ -241,14 +242,14 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|pool",
         usage: "<pool>",
-        summary: "A pool with its servers, their groups and primaries.",
+        summary: "Returns a pool with its servers, their groups and primaries.",
         since: "0.2.0",
         run: Plain(pools::pool),
         ..STATE_ROW
     },
     Spec {
         name: "cfg|pools",
-        summary: "The pools that proxies route by.",
+        summary: "Lists the pools that proxies use for routing.",
         since: "0.2.0",
         run: Plain(pools::pools),
         ..STATE_ROW
@@ -256,7 +257,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|proxies",
         usage: "[<pool>]",
-        summary: "The proxies that the nodes know, and the version of each pool that they run.",
+        summary: "Lists the known proxies and the version of each pool that they run.",
         since: "0.2.0",
         run: Plain(proxies::list),
         ..CFG_ROW
@@ -266,7 +267,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         arity: -4,
         usage: "(REPORT <address> <kind> (runs|waits|fails) [<pool> <version> ...]|FORGET <address>|\
                 GROUPS <ip:port> [<ip:port> ...])",
-        summary: "What a proxy runs, as its agent reports it; one that waits to restart gets go or wait. Or that it is gone.",
+        summary: "Records an agent's report on its proxy; a proxy waiting to restart gets the reply go or wait. FORGET removes a proxy.",
         since: "0.2.0",
         changes: proxies::changes,
         run: Plain(proxies::proxy),
@@ -275,7 +276,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|reads",
         usage: "<group> [<host:port> (on|off|auto) [FOR <time>] [REASON <text>]]",
-        summary: "Which replicas of a group may serve reads, and what an operator has decided about them.",
+        summary: "Shows which replicas of a group may serve reads, and shows or sets operator overrides.",
         since: "0.2.0",
         changes: reads::changes,
         run: Plain(reads::reads),
@@ -285,7 +286,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         name: "cfg|redis-cluster",
         arity: -4,
         usage: "PROMOTE <ip:port> [FORCE]|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|RESHARD <name> [BY MEMORY|LOAD] [RATE <size>] [KEY-BY-KEY]|ABANDON <ip:port>|FORGET <ip:port>|FORGET <name>|RELEASE <ip:port> [REASON <text>] [CHECK]",
-        summary: "Moves a primary of a Redis Cluster, replaces or removes a node, brings a lost majority or shard back, or moves slots.",
+        summary: "Moves a primary of a Redis Cluster, replaces or removes a node, recovers a lost majority or shard, or migrates slots.",
         since: "0.4.0",
         changes: cluster,
         run: Plain(redis_cluster::redis_cluster),
@@ -296,7 +297,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         arity: -3,
         usage: "((SWITCH <region>|HOME) [POOL <pool> ...] [GROUP <group> ...] [PARTLY] [CHECK] [REASON <text>]|\
                 TAKEOVER <region> LOST <region> [CHECK] [REASON <text>])",
-        summary: "Moves primaries to another region or home, or has a region take over those of a lost one. With CHECK it only tells what happens.",
+        summary: "Switches primaries over to another region or their home region, or takes over from a lost region. CHECK is a dry run.",
         since: "0.3.0",
         changes: cluster,
         run: Plain(region::region),
@@ -306,7 +307,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         name: "cfg|replica",
         arity: -4,
         usage: "(ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>)",
-        summary: "Instances join or leave a group by plan, without losing data. FORGET gives the address of one that left free.",
+        summary: "Adds an instance to a group or removes one, without data loss. FORGET releases the address of a removed instance.",
         since: "0.2.0",
         changes: cluster,
         run: Plain(replica::replica),
@@ -314,7 +315,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|rollout",
-        summary: "How far the roll-out of Redis settings is, and which instances are not as wanted. JSON.",
+        summary: "Returns the progress of the Redis settings rollout, and the instances whose settings differ, as JSON.",
         since: "0.2.0",
         run: Plain(redis_settings::rollout),
         ..CFG_ROW
@@ -322,7 +323,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|status",
         usage: "[<group>|FIND <text>|HOST <host>|POOL <pool>|ONLY <state>|ROWS <n>|MAP <picture>|LOAD <of> [<name>]]",
-        summary: "What needs attention, with pools, zones, hosts and nodes; or one group, or those found. JSON.",
+        summary: "Returns the status as JSON: problems, pools, zones, hosts and nodes; or one group; or search results.",
         since: "0.2.0",
         run: Plain(status::status),
         ..EARLY_ROW
@@ -330,7 +331,8 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|topology",
         usage: "[<pool>] [SINCE <version> [READS <version>]|SIDES]",
-        summary: "The document that the proxies of a pool route by, if it is newer than a version. SIDES: the pool of each region, for joined ones.",
+        summary: "Returns the routing topology of a pool if it is newer than the given version. SIDES: the pool of each \
+                  region, for joined pools.",
         since: "0.2.0",
         keeps_list_line: true,
         run: Plain(topology::topology),
@@ -339,7 +341,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|undrain",
         usage: "<host> [FORGET]",
-        summary: "Ends a drain: the host gets its primaries back. With FORGET they stay where they are.",
+        summary: "Ends a drain and moves the host's primaries back. With FORGET they stay where they are.",
         since: "0.2.0",
         changes: cluster,
         run: Plain(changes::undrain),

@@ -67,11 +67,11 @@ export function group(answers, now, name) {
       ),
     ),
     section(
-      'Last failovers',
+      'Recent failovers',
       past?.value
         ? switches.length > 0
           ? switches.map((record) => timeline(record, now, one['down-after-ms']))
-          : h('p', { class: 'dim' }, 'None is on record.')
+          : h('p', { class: 'dim' }, 'None recorded.')
         : missing(past),
     ),
     section('Pools', servers.length > 0 ? h('ul', null, servers) : h('p', { class: 'dim' }, 'No pool uses it.')),
@@ -81,7 +81,7 @@ export function group(answers, now, name) {
 
 const ANSWERS = {
   up: ['good', 'up'],
-  refuses: ['warn', 'refuses the login, or has too many clients'],
+  refuses: ['warn', 'rejects the credentials or has too many clients'],
   unknown: ['warn', 'not seen yet'],
 };
 
@@ -98,7 +98,7 @@ function instances(rows) {
   };
   const fit = (row) => {
     if (row['is-primary'] || row.state !== 'up') return null;
-    return row.unfit ? part(state('warn', 'cannot take over'), ` ${row.unfit}`) : part('could take over');
+    return row.unfit ? part(state('warn', 'ineligible for promotion'), ` ${row.unfit}`) : part('eligible for promotion');
   };
   const cells = ([key, row, group]) => [
     key,
@@ -141,10 +141,10 @@ export function host(answers, now, name) {
     row && hostTable('host', [row]),
     drain
       ? section('Drain', h('p', null, name, ' ', drainProgress(drain, now)))
-      : section('May it be rebooted?', plan(answers.get(about.drain(name)))),
+      : section('Can it be rebooted?', plan(answers.get(about.drain(name)))),
     section(
       'Instances',
-      list ? (rows.length > 0 ? instances(rows) : h('p', { class: 'dim' }, 'None is known here.')) : missing(answer),
+      list ? (rows.length > 0 ? instances(rows) : h('p', { class: 'dim' }, 'No known instances on this host.')) : missing(answer),
     ),
   ];
 }
@@ -195,9 +195,9 @@ export function change(answers, now, range) {
 
 export const STATES = {
   'no-primary': 'without a primary',
-  'one-copy': 'with one copy',
-  unknown: 'that cannot be judged',
-  'no-pool': 'in no pool',
+  'one-copy': 'without a healthy replica',
+  unknown: 'in an unknown state',
+  'no-pool': 'not in a pool',
 };
 
 // Lists of groups by how they are.
@@ -240,7 +240,7 @@ export function find(answers, now, text) {
   const pools = status?.pools.filter((row) => has(row.name)) ?? [];
   const hosts = status?.hosts.filter((row) => has(row.host)) ?? [];
   return [
-    title(text ? 'Found' : 'All groups', text),
+    title(text ? 'Results for' : 'All groups', text),
     !text && states,
     pools.length > 0 &&
       section(

@@ -74,7 +74,7 @@ const withoutLists = (text) => text.replace(/: cfgserver status (one-copy|one-pl
 function withAdvice(status, one, about) {
   const { words, command, name } = advice(one.kind, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
   const same = `: ${shellLine(command, name === undefined ? [] : [name])}`;
-  const more = h('a', { href: `manual/trouble#${one.kind}`, 'aria-label': `Manual on ${one.kind}` }, 'Manual');
+  const more = h('a', { href: `manual/trouble#${one.kind}`, 'aria-label': `Manual for ${one.kind}` }, 'Manual');
   return [
     withoutLists(one.text.endsWith(same) ? one.text.slice(0, -same.length) : one.text),
     h('p', { class: 'do' }, `${words} `, copyable(commandLine(status, command, name)), ' ', more),

@@ -58,19 +58,19 @@ function work(status, answer, now) {
   const content = [
     (wanted === 'paused' || pausedUntil) &&
       h('p', null, state('warn', 'paused'), pausedUntil ? ` until ${utc(pausedUntil)}` : ' until an operator resumes it'),
-    left !== undefined && h('p', null, `The copies will take about ${span(left)}.`),
+    left !== undefined && h('p', null, `The full resyncs will take about ${span(left)}.`),
     drains.length > 0 &&
       h(
         'ul',
         { class: 'findings' },
         drains.map((drain) => h('li', { key: drain.host }, link('host', drain.host), ' ', drainProgress(drain, now))),
       ),
-    balance && h('p', null, `Primaries are spread over hosts: ${balance.left} left to move.`, waits(balance)),
+    balance && h('p', null, `Rebalancing primaries across hosts: ${balance.left} left to move.`, waits(balance)),
     ...clusters.map((row) => h('p', null, link('group', row.name), `: ${row.work.join('; ')}.`, waits(row))),
     splits.length > 0 && parting(splits),
     groups.length > 0 && moving(groups),
     unused.length > 0 &&
-      fold('unused', `${count(unused.length, 'instance')} left their groups, and can be stopped`, () =>
+      fold('unused', `${count(unused.length, 'instance')} no longer in a group and safe to stop`, () =>
         h('ul', null, unused.map(unusedRow)),
       ),
   ].filter(Boolean);
@@ -82,9 +82,9 @@ export function drainProgress(drain, now) {
   const { phase, left, primaries, reason, down } = drain;
   const all = Math.max(primaries, left);
   const text = {
-    moving: left > 0 ? `is drained: ${all - left} of ${count(all, 'primary')} moved` : 'has no primary left, and is checked',
-    ready: 'may be rebooted',
-    returning: down ? `is down: ${count(left, 'primary')} left to return` : `gets its primaries back: ${left} left`,
+    moving: left > 0 ? `is being drained: ${all - left} of ${count(all, 'primary')} moved` : 'has no primaries left and is being checked',
+    ready: 'is ready for reboot',
+    returning: down ? `is down: ${count(left, 'primary')} left to move back` : `is getting its primaries back: ${left} left`,
   }[phase];
   const until = drain['until-ms'];
   const end = phase === 'returning' ? '' : until < now ? `, expected back ${span(now - until)} ago` : `, until ${utc(until)}`;
@@ -97,16 +97,16 @@ export function waits({ waits = [], 'waits-ms': ms }) {
   return h(
     'ul',
     null,
-    waits.map((why) => h('li', null, state(isHeld ? 'bad' : 'dim', isHeld ? `held for ${span(ms)}` : 'waits'), ' ', why)),
+    waits.map((why) => h('li', null, state(isHeld ? 'bad' : 'dim', isHeld ? `blocked for ${span(ms)}` : 'waiting'), ' ', why)),
   );
 }
 
 // How far a group is that parts from another one.
 export function splitProgress(one) {
   const text = {
-    copying: [' copies ', link('group', one.from), ', and takes its keys along'],
-    following: [' has its keys; proxies follow'],
-    cleaning: [' and ', link('group', one.from), ` delete each other's keys: ${count(one['keys-seen'] ?? 0, 'key')} looked at`],
+    copying: [' is replicating from ', link('group', one.from), ' to take over its share of the keys'],
+    following: [' has its keys; proxies are picking up the change'],
+    cleaning: [' and ', link('group', one.from), ` are deleting keys they no longer own: ${count(one['keys-seen'] ?? 0, 'key')} scanned`],
   }[one.phase];
   return [one.phase === 'copying' ? one.group : link('group', one.group), text, waits(one)];
 }
@@ -136,8 +136,8 @@ function moving(groups) {
 const TWO_RATES = h(
   'p',
   { class: 'wide dim' },
-  'Requests from proxies are what their agents report. The load panel counts at the primaries, so it includes direct clients ',
-  'and the probes of the nodes, but no reads from replicas.',
+  'Requests from proxies are reported by their agents. The load panel measures at the primaries, so it includes direct clients ',
+  "and the nodes' probes, but not reads from replicas.",
 );
 
 function pools(status) {
@@ -154,7 +154,7 @@ function pools(status) {
   if (all > 0)
     rows.unshift([
       'none',
-      status.pools.length > 0 ? link('only', 'no-pool', 'in no pool') : link('find', '', 'all groups'),
+      status.pools.length > 0 ? link('only', 'no-pool', 'not in a pool') : link('find', '', 'all groups'),
       all,
       ...numbers(others),
       '',
@@ -165,7 +165,7 @@ function pools(status) {
     ['Pool'],
     ['Groups', 'number'],
     ['OK', 'number wide'],
-    ['One copy', 'number'],
+    ['No replica', 'number'],
     ['No primary', 'number'],
     ['Unknown', 'number wide'],
     ['Proxies', 'number'],
@@ -207,7 +207,7 @@ function regions(status) {
     ['Region'],
     ['Primaries', 'number'],
     ['Replicas in sync', 'number'],
-    ['Furthest behind', 'wide'],
+    ['Largest lag', 'wide'],
     ['Can take over'],
     ['Nodes', 'number'],
   ];
@@ -309,7 +309,7 @@ function nodes(status) {
     node.zone,
     node.down
       ? node.drained
-        ? state('warn', 'away: its host is drained')
+        ? state('warn', 'offline: its host is drained')
         : state('bad', 'down')
       : state('good', node.id === status.leader ? 'leader' : 'up'),
   ]);

@@ -15,16 +15,16 @@ export function headline() {
   const { value: status, error } = answers.get('v1/status') ?? {};
   const isMapLate = contact.askedAt !== null && performance.now() - contact.askedAt > SILENT;
   const isLate = isMapLate || waitedFor('v1/status') > SILENT;
-  const trouble = contact.trouble ?? (error && ['NOT ANSWERED by the node', error]);
+  const trouble = contact.trouble ?? (error && ['ERROR from the node', error]);
   if (contact.needsLogin)
     return {
       level: 'login',
-      words: 'LOGIN NEEDED',
-      line: 'A user of the node with the permission for CFG STATUS may see this page.',
+      words: 'LOGIN REQUIRED',
+      line: 'Log in as a cfgserver user with permission to run CFG STATUS.',
     };
   if (!status) {
     if (trouble) return { level: 'silent', words: trouble[0], line: trouble[1] };
-    const line = isLate ? 'No answer yet. If the browser asks for a login: users of the node have one.' : 'Loading';
+    const line = isLate ? 'No response yet. If the browser asks for credentials, log in as a cfgserver user.' : 'Loading';
     return { level: '', words: 'cfgserver', line };
   }
   if (trouble || isLate) return withoutAnswer(status['time-ms'], trouble);
@@ -32,7 +32,7 @@ export function headline() {
   const cluster = status.cluster ? `cluster ${status.cluster.slice(0, 8)}` : 'no cluster';
   const up = status.nodes.filter((node) => !node.down).length;
   const source = `${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(map.source['time-ms'])}`;
-  const unseen = status.proxies ? '' : '; the state of proxies is not known';
+  const unseen = status.proxies ? '' : '; the state of the proxies is unknown';
   if (status.health === 'ok') return { level: 'ok', words: 'OK: nothing needs attention', line: source + unseen };
   const briefs = firstBriefs(status.problems, 2);
   const [title, line] = [`DEGRADED: ${briefs}`, `DEGRADED: ${briefs}; ${source}${unseen}`];
@@ -60,14 +60,14 @@ function suffering(status, suffered) {
 
 function withoutAnswer(at, trouble) {
   const isArriving = contact.heardAt !== null && performance.now() - contact.heardAt <= SILENT;
-  const late = isArriving ? ['SLOW CONNECTION to the node', 'The next reply is arriving.'] : ['NO ANSWER from the node', ''];
+  const late = isArriving ? ['SLOW CONNECTION to the node', 'Still receiving the next response.'] : ['NO RESPONSE from the node', ''];
   const [words, why] = trouble || late;
-  return { level: 'silent', words, line: `The page shows what it knew at ${clockTime(at)}, ${span(now() - at)} ago. ${why}` };
+  return { level: 'silent', words, line: `Showing data from ${clockTime(at)}, ${span(now() - at)} ago. ${why}` };
 }
 
 function withoutLeader() {
   const { node, 'time-ms': at, 'contact-ms': ms } = map.source;
-  const since = ms === null ? 'never heard one' : `heard it ${span(ms)} ago`;
-  const line = `Node ${node} ${since}, and shows what it knew at ${clockTime(at - (ms ?? 0))}. Another node may know more.`;
+  const since = ms === null ? 'has never reached a leader' : `last reached the leader ${span(ms)} ago`;
+  const line = `Node ${node} ${since}. Showing data from ${clockTime(at - (ms ?? 0))}. Another node may have newer data.`;
   return { level: 'unknown', words: 'UNKNOWN: no leader', line };
 }

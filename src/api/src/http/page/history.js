@@ -84,20 +84,20 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
     steps.push(h('li', { class: level }, h('span', { class: 'number' }, moment(passed)), h('span', null, text), bar));
   };
   if (kind === 'automatic') {
-    step(0, `${from} is silent`, 'bad');
-    step(silent, `down: enough nodes agree after ${span(silent)}`, 'bad');
+    step(0, `${from} stopped responding`, 'bad');
+    step(silent, `marked down: quorum reached after ${span(silent)}`, 'bad');
   }
-  if (opened !== undefined) step(opened, `opened after ${span(opened)}: ${to} is to take over`);
+  if (opened !== undefined) step(opened, `started after ${span(opened)}: ${to} selected for promotion`);
   if (fault) {
-    step(promoted ?? 0, `given up: ${fault}`, 'bad');
+    step(promoted ?? 0, `aborted: ${fault}`, 'bad');
   } else {
-    if (promoted !== undefined) step(promoted, `promoted after ${span(promoted)}: clients get ${to}`);
+    if (promoted !== undefined) step(promoted, `promoted after ${span(promoted)}: clients are directed to ${to}`);
     if (followed !== undefined)
       step(
         followed,
         leftBehind
-          ? `${count(leftBehind, 'replica')} did not follow in time`
-          : `the other replicas follow after ${span(followed)}`,
+          ? `${count(leftBehind, 'replica')} not reconfigured in time`
+          : `other replicas reconfigured after ${span(followed)}`,
         leftBehind ? 'warn' : 'good',
       );
   }

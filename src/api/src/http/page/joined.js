@@ -6,18 +6,18 @@ import { count, size, span } from './words.js';
 function behind(row) {
   const stopped = row.pairs - row.running - row.starting;
   if (stopped > 0) return state('bad', `${stopped} of ${row.pairs} stopped`);
-  if (row.faults) return state('bad', 'held up');
+  if (row.faults) return state('bad', 'blocked');
   if (row.starting > 0) return state('warn', 'starting');
-  if (row.filling > 0) return state('warn', 'filling');
+  if (row.filling > 0) return state('warn', 'initial sync');
   const bytes = row['behind-bytes'] > 0 && `, ${size(row['behind-bytes'])}`;
   return state(row['behind-ms'] > 10_000 ? 'bad' : 'good', row['behind-ms'] < 1_000 ? `${row['behind-ms']} ms` : span(row['behind-ms']), bytes);
 }
 
 function compared(row, now) {
-  if (row.defects > 0) return state('bad', `${count(row.defects, 'key')} differed`);
+  if (row.defects > 0) return state('bad', `${count(row.defects, 'key')} diverged`);
   if (row['compared-at'] === null) return 'not yet';
   const settled = row.skipped > 0 ? `${count(row.skipped, 'key')} skipped, the others equal` : 'all keys equal';
-  return `${row.unsettled > 0 ? 'some keys not settled' : settled}, ${span(Math.max(0, now - row['compared-at']))} ago`;
+  return `${row.unsettled > 0 ? 'some keys unsettled' : settled}, ${span(Math.max(0, now - row['compared-at']))} ago`;
 }
 
 export function joined(status, now) {
@@ -34,11 +34,11 @@ export function joined(status, now) {
   ]);
   const columns = [
     ['Name'],
-    ['Decides'],
+    ['Authoritative'],
     ['Other', 'wide'],
-    ['Behind'],
+    ['Lag'],
     ['Conflicts today', 'number wide'],
-    ['Not settled', 'number'],
+    ['Unsettled', 'number'],
     ['Compared', 'wide'],
   ];
   return rows.length > 0 && section('Joined pools', table('joined', columns, rows, 10));

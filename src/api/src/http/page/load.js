@@ -109,7 +109,7 @@ export function sizes(servers) {
     'aria-hidden': 'true',
   };
   return [
-    h('h3', null, hasLimits ? 'Servers by size, up to their maxmemory' : 'Servers by size'),
+    h('h3', null, hasLimits ? 'Servers by size, relative to maxmemory' : 'Servers by size'),
     h(
       'svg',
       properties,

@@ -121,7 +121,7 @@ function draw() {
       part();
     } catch (error) {
       // Better than a picture that looks new and is old.
-      source[0] = `A part of the page cannot be shown (${error.message}): cfgserver status has it.`;
+      source[0] = `Part of this page cannot be displayed (${error.message}). Use cfgserver status instead.`;
     }
   }
   update(at('source'), source.filter(Boolean));

@@ -35,13 +35,13 @@ function chipsOf(status, map) {
   const silent = new Set(status?.problems.filter(({ kind }) => kind.startsWith('keeper-')).map(({ what }) => what));
   const nodes = (status?.nodes ?? []).map((node) => ({
     zone: node.zone,
-    text: `node ${node.id}${node.down ? ' down' : node.id === status.leader ? ' leads' : ''}`,
+    text: `node ${node.id}${node.down ? ' down' : node.id === status.leader ? ' leader' : ''}`,
     isBad: node.down,
     title: node.address,
   }));
   const keepers = map.keepers.map(([at, zone]) => {
     const isBad = silent.has(`keeper ${address(at)}`);
-    return { zone, text: isBad ? 'keeper fails' : 'keeper', isBad, title: address(at), keeper: address(at) };
+    return { zone, text: isBad ? 'keeper failing' : 'keeper', isBad, title: address(at), keeper: address(at) };
   });
   return [...nodes, ...keepers];
 }
@@ -56,7 +56,7 @@ function proxyChips(status) {
     const [level, words] = condition(proxy);
     const isBad = level === 'bad';
     // Without the time, which would have the map drawn again with every reply.
-    return { text: isBad ? `${proxy.address} ${words.replace(/.*(behind) for .*/, '$1')}` : proxy.address, isBad, title: proxy.kind };
+    return { text: isBad ? `${proxy.address} ${words.replace(/.*(outdated) for .*/, '$1')}` : proxy.address, isBad, title: proxy.kind };
   });
   return { count: all.length, chips: all.length <= PROXIES_SHOWN ? all : all.filter(({ isBad }) => isBad).slice(0, PROXIES_SHOWN) };
 }
@@ -100,10 +100,10 @@ function drawPlaces(scene) {
   const entry = (state) =>
     h('span', null, layout.isNamed ? h('span', { class: `cell sign is-${state}` }) : sign(state), STATE_WORDS[state]);
   const content = [
-    h('h2', { class: 'unseen' }, 'Map. Arrow keys go from host to host.'),
+    h('h2', { class: 'unseen' }, 'Map. Use the arrow keys to move between hosts.'),
     proxies && h('p', { key: 'proxies', class: 'proxies' }, count(proxies.count, 'proxy'), ' ', proxies.chips.map(chip)),
     h('div', { key: 'regions', class: layout.isNamed ? 'regions named' : 'regions', style }, all),
-    h('p', { key: 'legend', class: 'legend' }, map.instances > 0 ? legend.map(entry) : 'No instance is known yet.'),
+    h('p', { key: 'legend', class: 'legend' }, map.instances > 0 ? legend.map(entry) : 'No known instances yet.'),
   ];
   update(places, content.filter(Boolean));
 }
@@ -120,7 +120,7 @@ function drawRegion(region, { template, widths }, scene) {
       'div',
       { key: zone.name, class: `zone${isChosen('zone', zone.name)}`, 'data-zone': zone.name },
       !isOnlyZone &&
-        h('p', { class: 'name' }, zone.name ? link('zone', zone.name, `zone ${zone.name}`) : 'in no zone', chipsIn(zone.name)),
+        h('p', { class: 'name' }, zone.name ? link('zone', zone.name, `zone ${zone.name}`) : 'no zone', chipsIn(zone.name)),
       h(
         'div',
         { class: 'hosts', style: { '--boxes': named ? named.boxes : 1 } },
@@ -130,7 +130,7 @@ function drawRegion(region, { template, widths }, scene) {
   });
   const primaries = region.zones.flatMap((zone) => zone.boxes).reduce((sum, box) => sum + boxes.get(box.key).primaries, 0);
   const isGivenUp = scene.givenUp.includes(region.name);
-  const name = region.name ? link('region', region.name) : regions.length > 1 ? 'In no region' : 'Fleet';
+  const name = region.name ? link('region', region.name) : regions.length > 1 ? 'No region' : 'Fleet';
   const beside = [...region.bare, ...(isOnlyZone ? [''] : [])].map(chipsIn);
   return h(
     'div',
@@ -144,7 +144,7 @@ function drawRegion(region, { template, widths }, scene) {
       null,
       name,
       ' ',
-      h('span', { class: 'dim' }, zones.length > 0 && count(primaries, 'primary'), isGivenUp && ', given up'),
+      h('span', { class: 'dim' }, zones.length > 0 && count(primaries, 'primary'), isGivenUp && ', taken over'),
       beside,
     ),
     h('div', { class: 'zones', style: { 'grid-template-columns': template } }, zones),

@@ -98,7 +98,7 @@ export const STATE_WORDS = {
   new: 'new primary',
   replica: 'replica',
   bridge: 'bridge',
-  behind: 'behind',
+  behind: 'not in sync',
   down: 'down',
   lost: 'down, not replaced',
   refusing: 'refuses writes',

@@ -104,7 +104,7 @@ async function ask(path) {
   try {
     value = JSON.parse(text);
   } catch {
-    value = { error: `the reply makes no sense (HTTP ${response.status})` };
+    value = { error: `invalid response (HTTP ${response.status})` };
   }
   return response.ok && !value.error
     ? { value, status: response.status }
@@ -116,8 +116,8 @@ async function askForMap() {
   const answer = await ask(`v1/map?since=${encodeURIComponent(map.picture)}`).catch(() => null);
   contact.askedAt = null;
   contact.needsLogin = answer?.status === 401;
-  if (!answer) contact.trouble = ['NO ANSWER from the node', 'It cannot be reached.'];
-  else contact.trouble = answer.error ? ['NOT ANSWERED by the node', answer.error] : null;
+  if (!answer) contact.trouble = ['NO RESPONSE from the node', 'The node is unreachable.'];
+  else contact.trouble = answer.error ? ['ERROR from the node', answer.error] : null;
   if (contact.trouble) return;
   // Another cluster has this address now.
   if (map.source && map.source.cluster !== answer.value.cluster) answers.clear();
@@ -167,7 +167,7 @@ function isDue({ key, every = Infinity, stamp, isCostly }) {
 async function meet(need) {
   const { key, path = key, stamp, isKept, merge = (value) => value } = need;
   const at = performance.now();
-  const answer = await ask(path).catch(() => ({ error: 'no answer in time' }));
+  const answer = await ask(path).catch(() => ({ error: 'no response in time' }));
   const known = answers.get(key)?.value;
   const kept = isKept ? known : undefined;
   answers.set(key, { ...answer, value: answer.value ? merge(answer.value, known) : kept, stamp, at });

@@ -45,7 +45,7 @@ function fleet({ answers }) {
   const answer = answers.get(about.load('fleet'));
   const { pools = [], groups = [], hosts = [] } = answer?.value ?? {};
   return [
-    h('h2', { class: 'title' }, h('b', null, 'Load'), ' ', dim('now, and in the last hour')),
+    h('h2', { class: 'title' }, h('b', null, 'Load'), ' ', dim('now and over the last hour')),
     numbers(answer),
     poolRows(pools),
     namedRows('Busiest groups', 'group', groups),
@@ -64,7 +64,7 @@ function group({ answers, map, now, name }) {
       STATE_WORDS[cell.state],
       shard !== undefined && `shard ${shard}`,
       zone && `zone ${zone}`,
-      copies && `copies ${address(copies)}`,
+      copies && `replicates from ${address(copies)}`,
     ];
     return h(
       'li',
@@ -83,8 +83,8 @@ function group({ answers, map, now, name }) {
       .map((server) => h('p', { class: 'dim' }, `server ${server.server} of pool `, link('pool', server.pool))),
     numbers(answers.get(about.load('group', name))),
     firstRows('Instances', 'panel-group', primariesFirst(map.cellsOf(new Set([name]))), row),
-    past.length > 0 && [h('h3', null, 'What happened last'), history({ value: past }, now, name)],
-    typed(answers, 'The same in a terminal', ['status'], name),
+    past.length > 0 && [h('h3', null, 'Recent events'), history({ value: past }, now, name)],
+    typed(answers, 'On the command line', ['status'], name),
   ];
 }
 
@@ -113,7 +113,7 @@ function pool({ answers, name }) {
   const [shown, ...more] = begin('panel-pool', groups, ROWS);
   return [
     head('Pool', name),
-    h('p', { class: 'dim' }, 'At its primaries, from all clients'),
+    h('p', { class: 'dim' }, 'Measured at its primaries, for all clients'),
     numbers(answer),
     uneven && h('p', null, h('b', null, uneven)),
     groups.length > 0 && sizes(groups),
@@ -128,7 +128,7 @@ const place =
     const answer = answers.get(about.load(word.toLowerCase(), name));
     return [
       head(word, name),
-      h('p', { class: 'dim' }, 'All its instances, replicas too'),
+      h('p', { class: 'dim' }, 'All its instances, including replicas'),
       numbers(answer),
       namedRows('Fullest hosts', 'host', answer?.value?.hosts ?? []),
     ];
@@ -155,7 +155,7 @@ function change({ answers, now, name }) {
   const number = records.length >= CHANGES_MAX ? `The last ${records.length} changes` : count(records.length, 'change');
   return [
     head('', number),
-    records.length > STORIES && h('p', { class: 'dim' }, `Within ${span(records.at(-1).at - records[0].at)}. The longest ones:`),
+    records.length > STORIES && h('p', { class: 'dim' }, `Within ${span(records.at(-1).at - records[0].at)}. The slowest:`),
     slowest.slice(0, STORIES).map(story),
   ];
 }
@@ -164,9 +164,9 @@ function find({ answers, name }) {
   const found = matches(answers, name);
   const row = ([kind, name]) => h('li', { key: `${kind} ${name}` }, link(kind, name), dim(kind));
   return [
-    head(name ? 'Found' : 'All groups', name),
-    found ? firstRows(count(found.length, 'name'), 'panel-find', found, row) : missing(answers.get(about.text(name))),
-    found?.length === 0 && h('p', { class: 'dim' }, 'Nothing.'),
+    head(name ? 'Results for' : 'All groups', name),
+    found ? firstRows(count(found.length, 'result'), 'panel-find', found, row) : missing(answers.get(about.text(name))),
+    found?.length === 0 && h('p', { class: 'dim' }, 'No results.'),
   ];
 }
 

@@ -12,7 +12,7 @@ const BEHIND = 10_000;
 const WHY = {
   'no-group': 'belongs to no group',
   'no-replica': 'has no replica to read from',
-  'not-applied': 'has not got its current address',
+  'not-applied': 'has not picked up its current address',
 };
 
 const behindMs = (pools) => Math.max(0, ...pools.map((pool) => pool['behind-ms']));
@@ -22,12 +22,12 @@ export function proxyConditions(status) {
   const named = (kind) => new Set(status.problems.filter((one) => one.kind === kind).flatMap((one) => one.names ?? []));
   const [silent, unrouted] = ['proxy-silent', 'proxy-unrouted'].map(named);
   return (proxy, pools = proxy.pools) => {
-    if (silent.has(proxy.address)) return ['bad', 'agent silent'];
+    if (silent.has(proxy.address)) return ['bad', 'agent unreachable'];
     if (!['runs', 'connected', 'waits'].includes(proxy.state)) return ['bad', proxy.state];
     if (unrouted.has(proxy.address)) return ['bad', 'requests fail'];
     const behind = behindMs(pools);
     if (behind === 0) return ['good', proxy.state];
-    return [behind > BEHIND ? 'bad' : 'warn', `${proxy.state}, behind for ${span(behind)}`];
+    return [behind > BEHIND ? 'bad' : 'warn', `${proxy.state}, outdated for ${span(behind)}`];
   };
 }
 
@@ -41,7 +41,7 @@ function inCell(key, noun, items) {
 }
 
 // The last cells of a proxy's row, in both tables.
-const ROUTE_COLUMNS = [['Not routed'], ['Read pools use', 'wide']];
+const ROUTE_COLUMNS = [['Not routed'], ['Read replicas', 'wide']];
 function routes({ address, unrouted = [], reads = [] }) {
   const server = (one) => [
     one.fails ? state('bad', one.server) : h('b', null, one.server),
@@ -59,7 +59,7 @@ export function proxies(status) {
       'Proxies',
       h('p', { class: 'dim' }, 'Not shown: the leader has not replied, or this user lacks the permission +cfg|proxies.'),
     );
-  if (status.proxies.length === 0) return section('Proxies', h('p', { class: 'dim' }, 'None is known.'));
+  if (status.proxies.length === 0) return section('Proxies', h('p', { class: 'dim' }, 'No known proxies.'));
   const condition = proxyConditions(status);
   const version = (pool) => [link('pool', pool.name), pool.version > 0 && ` ${pool.version}`, ' '];
   const rows = status.proxies.map((proxy) => [
@@ -71,7 +71,7 @@ export function proxies(status) {
     proxy.state === 'connected' ? '' : `${span(proxy['silent-ms'])} ago`,
     ...routes(proxy),
   ]);
-  const columns = [['Proxy', 'address'], ['Kind', 'wide'], ['Pools and their versions'], ['State'], ['Reported', 'wide']];
+  const columns = [['Proxy', 'address'], ['Kind', 'wide'], ['Pool versions'], ['State'], ['Last report', 'wide']];
   return section('Proxies', table('proxies', [...columns, ...ROUTE_COLUMNS], rows, ROWS));
 }
 

@@ -26,7 +26,7 @@ export function redisClusters(status) {
 }
 
 function answers(node) {
-  if (node['down-ms'] !== null) return state(node.state === 'down' ? 'bad' : 'warn', `silent for ${span(node['down-ms'])}`);
+  if (node['down-ms'] !== null) return state(node.state === 'down' ? 'bad' : 'warn', `unreachable for ${span(node['down-ms'])}`);
   if (node.state !== 'up') return state('warn', 'unknown');
   if (node['is-primary'] || node.shard === null) return state('good', 'up');
   return node['in-sync'] ? state('good', 'in sync') : state('warn', 'not in sync');

@@ -13,7 +13,7 @@ const SETTLED = 10_000;
 // Marks that are nearer than so many pixels are one.
 const MARK = 26;
 const LETTER = 6.4;
-const LANES = ['failovers', 'planned moves', 'settings'];
+const LANES = ['failovers', 'switchovers', 'settings'];
 
 let hours = 1;
 
@@ -53,9 +53,9 @@ function inWords(lane, records) {
   const subject = groups.size === 1 ? switches[0].group : count(groups.size, 'group');
   if (switches.every(({ kind }) => kind === 'stray')) return `${subject} had a second primary`;
   const done = switches.filter(({ fault, kind }) => !fault && kind !== 'stray');
-  if (done.length === 0) return `${subject} not ${lane === 0 ? 'replaced' : 'moved'}`;
+  if (done.length === 0) return `${subject} not ${lane === 0 ? 'failed over' : 'moved'}`;
   const longest = Math.max(...done.map((one) => one['outage-ms'] ?? one['promoted-ms'] ?? 0));
-  if (lane === 0) return longest > 0 ? `${subject} out for ${span(longest)}` : `${subject} replaced`;
+  if (lane === 0) return longest > 0 ? `${subject} unavailable for ${span(longest)}` : `${subject} failed over`;
   return `${subject} moved${longest > 0 ? ` in ${span(longest)}` : ''}${who}`;
 }
 
@@ -106,7 +106,7 @@ export function strip(answers, now, chosen, redraw) {
   const tick = (_, at) =>
     h('span', null, at === parts ? 'now' : hours === 1 ? `${60 - (60 / parts) * at} min ago` : `${24 - (24 / parts) * at} h ago`);
   return [
-    h('h2', { class: 'unseen' }, 'What happened'),
+    h('h2', { class: 'unseen' }, 'Timeline'),
     h('span', { class: 'dim' }, 'requests/s', requests.length > 0 && [h('br'), `0 to ${short(Math.max(...requests))}`]),
     curve(requests, hours * 60),
     ...LANES.flatMap(lane),

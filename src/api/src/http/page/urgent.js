@@ -17,7 +17,7 @@ export function urgent(answers, map, now) {
   if (problems.length + work.length === 0) return [];
   const workLine = (line) => h('li', { class: 'work' }, h('div', null, line));
   return [
-    h('h2', { class: 'unseen' }, problems.length > 0 ? 'Needs attention' : 'Under way'),
+    h('h2', { class: 'unseen' }, problems.length > 0 ? 'Needs attention' : 'In progress'),
     h(
       'ul',
       { class: 'findings' },
@@ -33,28 +33,28 @@ function underWay(status, changes, map, now) {
   const { drains = [], splits = [], groups = [], balance, 'redis-clusters': clusters = [] } = changes ?? {};
   const failovers = map.moves.filter((move) => move.running && move.kind === 'failover');
   const planned = map.moves.filter((move) => move.running && move.kind === 'planned');
-  const moves = (verb) => (move) => [link('group', move.name), ` ${verb} now: ${address(move.to)} becomes its primary`];
+  const moves = (verb) => (move) => [link('group', move.name), ` ${verb}: promoting ${address(move.to)}`];
   const givenUp = (status.regions ?? []).filter((region) => region['taken-over-by']);
   return [
-    ...few(failovers, moves('fails over'), (number) => `${count(number, 'group')} fail over now`),
+    ...few(failovers, moves('is failing over'), (number) => `${count(number, 'group')} are failing over`),
     ...givenUp.map((region) => [
       'region ',
       link('region', region.name),
-      ` is given up: ${region['taken-over-by']} has taken over`,
+      ` has been taken over by ${region['taken-over-by']}`,
     ]),
-    ...few(planned, moves('moves'), (number) => `${count(number, 'primary')} move now`),
+    ...few(planned, moves('is switching over'), (number) => `${count(number, 'primary')} are being moved`),
     ...few(
       drains,
       (drain) => ['host ', link('host', drain.host), ' ', drainProgress(drain, now)],
       (number) => `${count(number, 'host')} are drained`,
     ),
-    ...few(splits, splitProgress, (number) => `${count(number, 'group')} are split`),
+    ...few(splits, splitProgress, (number) => `${count(number, 'group')} are being split`),
     ...few(
       clusters,
       (row) => [link('group', row.name), `: ${row.work.join('; ')}`, waits(row)],
-      (number) => `${number} Redis Clusters change`,
+      (number) => `${number} Redis Clusters have changes in progress`,
     ),
-    ...(balance ? [`primaries are spread over hosts: ${balance.left} left to move`] : []),
-    ...(groups.length > 0 ? [`instances change in ${count(groups.length, 'group')}`] : []),
+    ...(balance ? [`rebalancing primaries across hosts: ${balance.left} left to move`] : []),
+    ...(groups.length > 0 ? [`instance changes in progress in ${count(groups.length, 'group')}`] : []),
   ];
 }

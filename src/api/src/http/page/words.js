@@ -4,13 +4,13 @@ const KIND = {
   automatic: 'the primary was down',
   emptied: 'the primary came back without its data',
   planned: 'planned',
-  coordinated: 'planned, without losing writes',
-  adopted: 'made by others',
+  coordinated: 'switchover without write loss',
+  adopted: 'performed outside this cluster',
   readdressed: 'the primary has a new address',
-  stray: 'it was a primary as well, and follows again',
+  stray: 'it was a second primary and is a replica again',
 };
 
-export const HEALTH = { ok: 'ok', 'one-copy': 'one copy', 'no-primary': 'no primary', unknown: 'unknown' };
+export const HEALTH = { ok: 'ok', 'one-copy': 'no healthy replica', 'no-primary': 'no primary', unknown: 'unknown' };
 
 export const kindOfSwitch = (kind) => KIND[kind] ?? kind;
 
@@ -18,7 +18,7 @@ export const kindOfSwitch = (kind) => KIND[kind] ?? kind;
 export function lostWrites({ counted, unknown }) {
   if (unknown) {
     const most = unknown['bytes-max'] === undefined ? '' : `, at most ${count(unknown['bytes-max'], 'byte')}`;
-    return `what was lost is unknown${most}: ${unknown.why}`;
+    return `write loss unknown${most}: ${unknown.why}`;
   }
   const { writes, keys, bytes } = counted;
   if (writes === 0) return 'no write was lost';
@@ -56,14 +56,14 @@ export function ago(ms) {
 // `2026-03-14 02:41:07 UTC`
 export const utc = (ms) => new Date(ms).toISOString().slice(0, 19).replace('T', ' ') + ' UTC';
 
-// `, 03:41 here`, where that differs.
+// `, 03:41 local`, where that differs.
 export function local(ms) {
   const date = new Date(ms);
   const two = (number) => String(number).padStart(2, '0');
-  return date.getTimezoneOffset() === 0 ? '' : `, ${two(date.getHours())}:${two(date.getMinutes())} here`;
+  return date.getTimezoneOffset() === 0 ? '' : `, ${two(date.getHours())}:${two(date.getMinutes())} local`;
 }
 
-// `02:41:07 UTC, 03:41 here`
+// `02:41:07 UTC, 03:41 local`
 export const clockTime = (ms) => utc(ms).slice(11) + local(ms);
 
 // `1.2 TiB`, `900 KiB`

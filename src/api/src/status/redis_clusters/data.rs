@@ -28,10 +28,10 @@ impl Findings<'_> {
             for (_, replica) in picture.replicas(shard) {
                 if let Some(missing) = dropped_keys(picture, replica) {
                     let address = replica.address;
-                    let text = format!("{missing}. For a full copy: cfgserver redis-cluster replace {address}");
+                    let text = format!("{missing}. To force a full resync: cfgserver redis-cluster replace {address}");
                     self.problem(
                         Problem::MissingKeys,
-                        "replicas lack keys",
+                        "replicas are missing keys",
                         format!("node {address}"),
                         text,
                     );
@@ -59,7 +59,7 @@ impl Findings<'_> {
             let shared = cluster.nodes.keys().filter(|id| other.nodes.contains_key(id)).count() as u64;
             if shared > 0 {
                 let text = format!(
-                    "also in {}: the two Redis Clusters have merged, and delete each other's keys. Restore both from backups",
+                    "also in {}: the two Redis Clusters have merged and are deleting each other's keys. Restore both from backups",
                     other.name
                 );
                 self.problem(
@@ -102,7 +102,7 @@ impl Findings<'_> {
             });
         let ephemeral = ephemeral.count() as u64;
         if ephemeral > 0 {
-            let text = "no persistence: one that restarts within cluster-node-timeout empties its replicas too";
+            let text = "no persistence: a primary that restarts within cluster-node-timeout also empties its replicas";
             self.note("cluster-setting", count(ephemeral, "primary"), text.to_owned());
         }
     }

@@ -109,13 +109,13 @@ impl Findings<'_> {
         let is_silent = |node: &ObservedClusterNode| node.unreachable_ms().is_some_and(|ms| ms >= ALL_SILENT_MS);
         if picture.nodes.values().all(is_silent) {
             let text = format!(
-                "are silent: start them. If they have new addresses: cfgserver redis-cluster takeover {}",
+                "are unreachable: start them. If they have new addresses: cfgserver redis-cluster takeover {}",
                 shell::operand_with(name, "--at HOST:PORT,...")
             );
-            self.problem(Problem::NoMajority, "no node answers", "all nodes".to_owned(), text);
+            self.problem(Problem::NoMajority, "no node is reachable", "all nodes".to_owned(), text);
         } else if let Some(first) = lost.first() {
             let text = format!(
-                "answer at other addresses than their neighbours know, such as {first}: cfgserver redis-cluster takeover {}",
+                "reachable at a different address than the other nodes know, such as {first}: cfgserver redis-cluster takeover {}",
                 shell::operand(name)
             );
             self.problem(
@@ -131,7 +131,7 @@ impl Findings<'_> {
                 .count();
             let what = format!("{down} of {} primaries", picture.shards.len());
             let text = format!(
-                "are down, and the others cannot elect new ones: start them, or: cfgserver redis-cluster takeover {}",
+                "are down, and the rest cannot elect new ones: start them, or run cfgserver redis-cluster takeover {}",
                 shell::operand(name)
             );
             self.problem(Problem::NoMajority, "no majority", what, text);
@@ -146,19 +146,19 @@ impl Findings<'_> {
             let what = format!("node {}", node.address);
             match &node.presence {
                 NodeReachability::Unknown(why) => {
-                    self.problem(Problem::Unknown, "nodes cannot be read", what, why.to_string())
+                    self.problem(Problem::Unknown, "nodes cannot be queried", what, why.to_string())
                 }
                 NodeReachability::Unreachable(ms) if *ms >= silence_ms && is_any_up && !self.is_announced(node) => {
                     let text = format!(
-                        "does not answer this node for {}, and its neighbours still reach it",
+                        "has not replied to this node for {}, but its peers can still reach it",
                         format_duration(*ms)
                     );
-                    self.problem(Problem::Unknown, "nodes cannot be read", what, text);
+                    self.problem(Problem::Unknown, "nodes cannot be queried", what, text);
                 }
                 NodeReachability::Unreachable(ms) if is_any_up => self.note(
                     "cluster-node-silent",
                     what,
-                    format!("has not answered for {}", format_duration(*ms)),
+                    format!("has not replied for {}", format_duration(*ms)),
                 ),
                 NodeReachability::Down(ms) if self.is_announced(node) && !picture.is_primary(id) => {
                     self.note(
@@ -180,7 +180,7 @@ impl Findings<'_> {
                     self.note(
                         "cluster-node-idle",
                         what,
-                        "has no slots, and copies no node that has".to_owned(),
+                        "has no slots and does not replicate from a node that has any".to_owned(),
                     );
                 }
                 _ => {}
@@ -190,7 +190,7 @@ impl Findings<'_> {
             let what = count(picture.unresolved_names().count() as u64, "node");
             self.problem(
                 Problem::Unknown,
-                "nodes cannot be read",
+                "nodes cannot be queried",
                 what,
                 format!("cannot be reached: {why}"),
             );
@@ -198,7 +198,7 @@ impl Findings<'_> {
         let ghosts = picture.ghosts().count() as u64;
         if ghosts > 0 {
             let name = shell::operand(&input.cluster.name);
-            let text = format!("dead, and without an address: cfgserver redis-cluster forget {name}");
+            let text = format!("dead, with no address: cfgserver redis-cluster forget {name}");
             self.note("cluster-node-idle", count(ghosts, "node"), text);
         }
         for (replica, _, primary) in misdirected_replicas(picture) {
@@ -206,13 +206,13 @@ impl Findings<'_> {
                 .info()
                 .map(|info| format!("{}:{}", info.primary_host, info.primary_port));
             let text = format!(
-                "asks {} for data, and its primary is at {}",
+                "tries to replicate from {}, but its primary is at {}",
                 asks.unwrap_or_default(),
                 primary.address
             );
             self.problem(
                 Problem::Strayed,
-                "replicas ask former addresses",
+                "replicas point to old addresses",
                 format!("node {}", replica.address),
                 text,
             );
@@ -224,7 +224,7 @@ impl Findings<'_> {
             || picture.primaries().any(|(.., node)| node.down_ms().is_some());
         if let Some((.., node)) = refusing.filter(|_| !is_explained) {
             let text =
-                "refuses clients with CLUSTERDOWN: it has just started, or does not reach its neighbours".to_owned();
+                "refuses clients with CLUSTERDOWN: it has just started or cannot reach its peers".to_owned();
             self.problem(
                 Problem::Refuses,
                 "clients are refused",
@@ -247,7 +247,7 @@ impl Findings<'_> {
             return format!("; {} is replacing it", replacing.spare_address);
         }
         let address = node.address;
-        let take_back = format!("; an empty instance runs there now: cfgserver redis-cluster replace {address}");
+        let take_back = format!("; an empty instance is now running there: cfgserver redis-cluster replace {address}");
         let take_back = Some(take_back).filter(|_| input.is_taken_over(node));
         let Some((ms, shard)) = input.replaced_in_ms(id).zip(input.shard_to_fill(id)) else {
             let forget = node
@@ -267,8 +267,8 @@ impl Findings<'_> {
                     format_duration(ms.max(1_000))
                 )
             }
-            Ok(spare) => format!("; {spare} replaces it in {}", format_duration(ms.max(1_000))),
-            Err(why) => format!("; it is not replaced: {why}"),
+            Ok(spare) => format!("; {spare} will replace it in {}", format_duration(ms.max(1_000))),
+            Err(why) => format!("; it is not being replaced: {why}"),
         }
     }
 
@@ -285,7 +285,7 @@ impl Findings<'_> {
             let fate = way_out(self.input, shard);
             let unserved = count(primary.slots.count(), "slot");
             let text = format!(
-                "has no primary: {} is down for {}, {unserved} unserved; {fate}",
+                "has no primary: {} has been down for {}, {unserved} not served; {fate}",
                 primary.address,
                 format_duration(ms)
             );
@@ -316,15 +316,15 @@ impl Findings<'_> {
             return;
         }
         let why = match replicas.first() {
-            None => "it has no replica".to_owned(),
+            None => "none exists".to_owned(),
             Some(node) if node.is_up() => format!("{} is not in sync", node.address),
             Some(node) => format!("{} is down", node.address),
         };
-        let text = format!("has one copy: {why}");
+        let text = format!("has no healthy replica: {why}");
         match replicas.iter().any(|node| self.is_announced(node)) {
             _ if self.input.cluster.config.shape.replicas == Some(0) => self.note(Problem::OneCopy.kind(), what, text),
             true => self.note(Problem::OneCopy.kind(), what, text + ", on a drained host"),
-            false => self.problem(Problem::OneCopy, "shards have one copy", what, text),
+            false => self.problem(Problem::OneCopy, "shards have no healthy replica", what, text),
         }
     }
 
@@ -357,9 +357,10 @@ impl Findings<'_> {
                 .any(|slots| slots.plan.leaving.contains_key(id));
             if answers.is_some_and(|answers| answers.view.id == *id) && !leaves {
                 let text =
-                    "was replaced, and runs: it is reset once it is a replica of a shard with another copy. Or stop it"
+                    "was replaced but is still running: it will be reset once it is a replica in a shard with another healthy \
+                     replica. Or stop it"
                         .to_owned();
-                self.problem(Problem::Retired, "a former node runs", format!("node {address}"), text);
+                self.problem(Problem::Retired, "a replaced node is still running", format!("node {address}"), text);
             }
         }
         if let Some(why) = input
@@ -369,7 +370,7 @@ impl Findings<'_> {
             .filter(|_| input.snapshot.waits_ms >= STUCK_AFTER_MS && cluster.work.is_pending())
         {
             let (waited, name) = (format_duration(input.snapshot.waits_ms), shell::operand(&cluster.name));
-            let text = format!("has waited for {waited}: {why}. To end it: cfgserver changes cancel {name}");
+            let text = format!("has been waiting for {waited}: {why}. To cancel it: cfgserver changes cancel {name}");
             self.note("cluster-work-held", "work".to_owned(), text);
         }
     }
@@ -382,22 +383,22 @@ impl Findings<'_> {
         let rules: [(&str, &str, Has<'_>); 4] = [
             (
                 "cluster-allow-replica-migration yes",
-                "Redis moves replicas between shards by itself, whatever their hosts and the spares",
+                "Redis moves replicas between shards automatically, ignoring hosts and spares",
                 &|settings| has_spares && settings.allow_replica_migration == Some(true),
             ),
             (
                 "cluster-replica-validity-factor 0",
-                "a replica is elected however old its data is",
+                "a replica can be elected no matter how stale its data is",
                 &|settings| settings.validity_factor == Some(0),
             ),
             (
                 "cluster-require-full-coverage yes",
-                "one lost shard stops all others",
+                "losing one shard stops all the others",
                 &|settings| settings.require_full_coverage == Some(true) && picture.shards.len() > 1,
             ),
             (
                 "cluster-replica-no-failover yes",
-                "such a replica does not take over by itself",
+                "such a replica does not fail over automatically",
                 &|settings| settings.replica_no_failover == Some(true),
             ),
         ];
@@ -411,7 +412,7 @@ impl Findings<'_> {
             }
         }
         if input.state.config_of(&input.cluster.config).mode == GroupMode::Observe {
-            self.note("observed", "mode".to_owned(), "observe: it gets no orders".to_owned());
+            self.note("observed", "mode".to_owned(), "observe: this Redis Cluster is not reconfigured".to_owned());
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn add(found: &mut Findings<'_>) {
             (None, Some(replica)) => ("one-zone", replica, format!("in one zone ({})", zones.of_ip(host))),
             (None, None) => continue,
         };
-        let text = format!("has its primary {} and the replica {replica} {place}", primary.address);
+        let text = format!("has its primary {} and replica {replica} {place}", primary.address);
         found.note(kind, format!("shard {shard}"), text);
     }
     let hosts: Vec<IpAddr> = picture.primaries().map(|(.., node)| node.address.ip).collect();
@@ -42,7 +42,7 @@ pub(super) fn add(found: &mut Findings<'_>) {
                 continue;
             }
             let text = format!(
-                "has {number} of {} primaries: without it there is no majority, and nothing fails over",
+                "has {number} of {} primaries: losing it would leave no majority, so nothing could fail over",
                 hosts.len()
             );
             let spread: Vec<IpAddr> = spread_shards(input).values().map(|address| address.ip).collect();
@@ -54,7 +54,7 @@ pub(super) fn add(found: &mut Findings<'_>) {
             match decisive(&spread, place_of).is_empty() && !is_drained {
                 true => found.problem(
                     Problem::OnePlace,
-                    "the majority is in one place",
+                    "one host or zone has the majority",
                     place,
                     text + ": cfgserver balance",
                 ),

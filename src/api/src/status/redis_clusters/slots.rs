@@ -97,7 +97,7 @@ impl Findings<'_> {
             Vec::from_iter(nodes.map(|node| node.address.to_string())).join(" and ")
         };
         if !uncovered.is_empty() {
-            let text = "uncovered: no node has them".to_owned();
+            let text = "uncovered: not assigned to any node".to_owned();
             self.problem(Problem::Uncovered, "slots are uncovered", slots(&uncovered), text);
         }
         if !disputed.is_empty() {
@@ -113,7 +113,7 @@ impl Findings<'_> {
             match picture.open_ms >= PASSING_MS {
                 true => {
                     let text = format!(
-                        "open for {} at {nodes}: a migration has not ended: cfgserver redis-cluster close {}",
+                        "open for {} at {nodes}: a migration has not finished: cfgserver redis-cluster close {}",
                         format_duration(picture.open_ms),
                         shell::operand(name)
                     );
@@ -129,7 +129,7 @@ impl Findings<'_> {
                 format_duration(picture.disagree_ms),
             );
             let text = format!(
-                "disagree with others about slots or nodes for {since}, such as {}",
+                "in disagreement with the others about slots or nodes for {since}, such as {}",
                 first.address
             );
             self.problem(Problem::Disagree, "nodes disagree", what, text);
@@ -143,11 +143,11 @@ impl Findings<'_> {
             let mut text = format!("{} for {}", change.goal, format_duration(change.since_ms));
             if all > 0 {
                 let bytes = format_size_progress(change.bytes_moved, change.bytes_moved + change.bytes_left);
-                text += &format!(": {moved} of {} have moved, {bytes}", count(all, "slot"));
+                text += &format!(": {moved} of {} migrated, {bytes}", count(all, "slot"));
             }
             if !change.to.is_empty() {
                 text += &format!(
-                    "; now {} from {} to {}",
+                    "; now migrating {} from {} to {}",
                     slots(&change.moving.into()),
                     change.from,
                     change.to
@@ -158,16 +158,16 @@ impl Findings<'_> {
         let Some(halted) = &cluster.work.halted else { return };
         let text = match halted.goal {
             SlotGoal::Close => halted.to_string(),
-            _ => format!("{halted}. To go on: cfgserver changes resume {}", shell::operand(name)),
+            _ => format!("{halted}. To continue: cfgserver changes resume {}", shell::operand(name)),
         };
         match halted.end {
             SlotWorkAbort::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),
             SlotWorkAbort::Failed(_) => {
                 let text = format!(
-                    "{text}. To leave it so: cfgserver changes cancel {}",
+                    "{text}. To leave it as is: cfgserver changes cancel {}",
                     shell::operand(name)
                 );
-                self.problem(Problem::Halted, "a change was given up", "slots".to_owned(), text);
+                self.problem(Problem::Halted, "a change was aborted", "slots".to_owned(), text);
             }
         }
     }

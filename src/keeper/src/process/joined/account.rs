@@ -60,7 +60,7 @@ impl PairStats {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             stopped_at: now,
-            why: "its relay has not begun".to_owned(),
+            why: "its relay has not started".to_owned(),
             ..Self::default()
         }
     }
@@ -90,7 +90,7 @@ impl PairStats {
             .keys()
             .filter(|what| !counted.unfit.contains_key(*what))
         {
-            warn!(target: "cfgserver::keeper", server, what, "clients write what is not passed on");
+            warn!(target: "cfgserver::keeper", server, what, "clients send writes that are not relayed");
         }
         add_counts(&mut counted.unfit, &counts.unsupported);
         let recent = counts.recent.iter().map(|conflict| {
@@ -100,7 +100,7 @@ impl PairStats {
                 [regions[1], regions[0]]
             };
             let text = format!(
-                "{} in {own} met a write of {other}; that of {} came last",
+                "{} in {own} conflicted with a write in {other}; the write in {} came last",
                 conflict.command, regions[1]
             );
             example(server, &conflict.key, Timestamp(conflict.at_ms), text)
@@ -140,7 +140,7 @@ impl PairStats {
             unsettled,
             held: no_copies.map_or(relay.big_count() as u64, |_| unsettled),
             held_keys: big.collect(),
-            no_copies: no_copies.map(|why| format!("{server}: {why}: upgrade it, or let it decide")),
+            no_copies: no_copies.map(|why| format!("{server}: {why}: upgrade it, or make its region authoritative")),
             ..JoinedReport::default()
         };
         // It has no news of the decider before that.
@@ -182,7 +182,7 @@ impl PairStats {
         let examples = keys.iter().take(EXAMPLES_MAX);
         add_examples(
             &mut self.counted.differing,
-            examples.map(|key| example(server, key, now, "differed without a write, and was copied".to_owned())),
+            examples.map(|key| example(server, key, now, "diverged without a write and was copied".to_owned())),
         );
     }
 
@@ -247,7 +247,7 @@ impl PairStats {
         if let Some((why, _)) = self.refusal.as_ref().filter(|(_, at)| now.since(*at) < FAULT_MS / 4) {
             report
                 .faults
-                .insert(server(), format!("writes of the other region wait: {why}"));
+                .insert(server(), format!("writes from the other region are blocked: {why}"));
         }
         (report.compared_at, report.compared_order) = self.compared;
         report.skipped = self.skipped;

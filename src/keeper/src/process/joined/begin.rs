@@ -88,7 +88,7 @@ pub(super) async fn start_relay(
 ) -> Result<StartedRelay, RelayStopReason> {
     // A claim stops the last relay, and is a write: none is made while this one cannot run.
     if let Some(side) = pair.sides.iter().find(|side| side.keepers.is_empty()) {
-        return Err(RelayStopReason::Fault(format!("no keeper in {} is heard", side.region)));
+        return Err(RelayStopReason::Fault(format!("no keeper in {} is reachable", side.region)));
     }
     let ((mut one, scripts), (mut other, other_scripts)) =
         tokio::try_join!(prepare(keeper, pair, 0), prepare(keeper, pair, 1))?;
@@ -168,9 +168,9 @@ pub(super) async fn start_relay(
         _ if start.flushes => {
             warn!(target: "cfgserver::keeper", joined, server, decides, "both regions were flushed on request")
         }
-        FillMode::No => info!(target: "cfgserver::keeper", joined, server, decides, "relay runs"),
+        FillMode::No => info!(target: "cfgserver::keeper", joined, server, decides, "relay running"),
         _ => {
-            warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay runs, and copies all keys")
+            warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay running, starting initial sync")
         }
     }
     let ClaimResult {
@@ -227,7 +227,7 @@ fn facts(info: &[u8], side: &PairSide) -> Result<InstanceInfo, RelayStopReason> 
     let fault = |why: &str| RelayStopReason::Fault(format!("{}: {why}", side.primary));
     let facts = parse_info(info).map_err(|error| fault(&error.to_string()))?;
     if facts.role != Role::Primary || facts.loading {
-        return Err(fault("it is no primary at the moment"));
+        return Err(fault("it is not currently a primary"));
     }
     if side.process.as_ref() != Some(&facts.run_id) {
         return Err(fault("it was restarted, and the nodes have not accepted it yet"));
@@ -342,7 +342,7 @@ async fn open_streams(
         }
         if let Some(PairSide { group, region, .. }) = patient {
             return Err(RelayStopReason::Fault(format!(
-                "no keeper in {region} has all writes of {group} since the last relay"
+                "no keeper in {region} has all writes to {group} since the last relay"
             )));
         }
     }

@@ -81,7 +81,7 @@ async fn count(keeper: &Keeper, kept: &HostedGroup, until: Timestamp) -> anyhow:
         InstanceTarget::new(*group.sources.last().context("no primary")?, &group.login).with_tls(&keeper.config.tls);
     let mut link = Link::connect_for_data(&target, REPLY_TIMEOUT).await?;
     let (id, byte, _) = stream_head(&mut link).await?;
-    let mut feed = LocalStream::after(kept, &id, byte).context("another history")?;
+    let mut feed = LocalStream::after(kept, &id, byte).context("the replication history has changed")?;
     let (mut units, mut sample) = (UnitAssembler::without_waiting(), KeySample::default());
     let (mut big, mut asks_at) = (0, keeper.clock.now());
     loop {
@@ -105,7 +105,7 @@ async fn count(keeper: &Keeper, kept: &HostedGroup, until: Timestamp) -> anyhow:
                 asks_at = keeper.clock.now().plus(SAMPLE_MS);
             }
             parts = feed.receive() => {
-                feed.consume(&parts.context("another history")?, |command| units.push(command.args, command.end))?;
+                feed.consume(&parts.context("the replication history has changed")?, |command| units.push(command.args, command.end))?;
             }
         }
     }

@@ -176,7 +176,7 @@ impl KeyScanner<'_> {
         self.until(|relay| relay.filling() == FillMode::No).await;
         let big_left_out = lock(&self.shared.relay).big_count();
         let (pair, ms) = (self.session.pair, self.session.keeper.clock.now().since(began_at));
-        info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = listed, big_left_out, ms, "all keys are copied");
+        info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = listed, big_left_out, ms, "initial sync complete");
         Ok(())
     }
 
@@ -337,7 +337,7 @@ impl KeyScanner<'_> {
             let RelaySession {
                 keeper, pair, account, ..
             } = self.session;
-            error!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = defects.len(), "keys differed without a reason, copying them");
+            error!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = defects.len(), "keys diverged for no known reason, copying them");
             lock(account).record_diverged_keys(&defects, &pair.server, keeper.clock.wall());
         }
         Ok(())

@@ -51,12 +51,12 @@ pub(super) async fn publish_notes(keeper: &Keeper, kept: &HostedGroup) {
         };
         let now = keeper.clock.now();
         if now.since(*failed_at.get_or_insert(now)) >= FAULT_MS {
-            let why = format!("its stream gets no notes for joined pools: {primary}: {error:#}");
+            let why = format!("cannot annotate its stream for joined pools: {primary}: {error:#}");
             if lock(&keeper.joined.unnoted)
                 .insert(kept.name.clone(), why.clone())
                 .is_none()
             {
-                warn!(target: "cfgserver::keeper", group = %kept.name, why, "expiries cannot be told from deletions");
+                warn!(target: "cfgserver::keeper", group = %kept.name, why, "cannot distinguish expirations from deletions");
             }
             tokio::time::sleep(REPLY_TIMEOUT).await;
         }
@@ -82,9 +82,9 @@ pub(super) async fn stream_head(link: &mut Link) -> anyhow::Result<(String, u64,
         release,
         ..
     } = parse_info(info.as_text().unwrap_or_default().as_bytes())?;
-    ensure!(role == Role::Primary, "it is no primary");
+    ensure!(role == Role::Primary, "it is not a primary");
     Ok((
-        lineage.context("it shows no replication id")?.replid.to_string(),
+        lineage.context("it reports no replication ID")?.replid.to_string(),
         primary_offset,
         release,
     ))
@@ -93,7 +93,7 @@ pub(super) async fn stream_head(link: &mut Link) -> anyhow::Result<(String, u64,
 async fn event_setting(link: &mut Link) -> anyhow::Result<String> {
     let reply = ask(link, request(["CONFIG", "GET", SETTING]), REPLY_TIMEOUT).await?;
     Ok(setting_value(&reply)
-        .context("it does not show its settings")?
+        .context("cannot read its settings")?
         .to_owned())
 }
 
@@ -140,7 +140,7 @@ fn take_event(noter: &mut StreamAnnotator, pushed: &PubSubEvent) -> anyhow::Resu
     if let PubSubEvent::Message { channel, text } = pushed
         && let Some(event) = KeyEvent::ALL.into_iter().find(|event| channel == event.channel())
     {
-        ensure!(noter.on_event(event, text), "its stream does not arrive");
+        ensure!(noter.on_event(event, text), "its replication stream is not arriving");
     }
     Ok(())
 }
@@ -152,10 +152,10 @@ async fn note(
     target: &InstanceTarget,
     failed_at: &mut Option<Instant>,
 ) -> anyhow::Result<Infallible> {
-    ensure!(kept.is_receiving(), "its stream does not arrive");
+    ensure!(kept.is_receiving(), "its replication stream is not arriving");
     let mut link = Link::connect_for_data(target, REPLY_TIMEOUT).await?;
     let (id, byte, release) = stream_head(&mut link).await?;
-    let mut feed = LocalStream::after(kept, &id, byte).context("the keeper has another history")?;
+    let mut feed = LocalStream::after(kept, &id, byte).context("the keeper has a different replication history")?;
     let setting = enable_events(&mut link, group.has_managed_events).await?;
     let style = match release.has_field_expiry() && setting.contains(['h', 'A']) {
         true if release.deletes_expired_hashes_explicitly() => FieldExpiryStyle::Valkey,
@@ -221,7 +221,7 @@ async fn note(
             biased;
             parts = feed.receive() => {
                 let now_ms = keeper.clock.wall().0;
-                feed.consume(&parts.context("the keeper has another history")?, |command| match &mut noter {
+                feed.consume(&parts.context("the keeper has a different replication history")?, |command| match &mut noter {
                     Some(noter) if command.database == Some(0) => noter.on_command(&command.args, command.end, now_ms),
                     Some(_) => {}
                     None => noter = is_beginning(&command.args).then(|| StreamAnnotator::new(command.end, mark.take(), style)),
@@ -246,7 +246,7 @@ async fn restore_mark(
             Some(known) => known,
             None => {
                 let time = ask(link, request(["TIME"]), REPLY_TIMEOUT).await?;
-                let at_ms = milliseconds(&time).context("it does not show its time")?;
+                let at_ms = milliseconds(&time).context("cannot read its time")?;
                 *head.insert((stream_head(link).await?.1, at_ms))
             }
         };

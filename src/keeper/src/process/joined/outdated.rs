@@ -58,7 +58,7 @@ fn append(path: &Path, bytes: &[u8], now: Timestamp) -> io::Result<()> {
         remove_old(folder, now)?;
     }
     if length + bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other("the file of one day holds at most 1 GiB"));
+        return Err(io::Error::other("the daily file is limited to 1 GiB"));
     }
     // Half a command would hide the next ones.
     file.write_all(bytes)

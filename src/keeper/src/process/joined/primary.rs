@@ -70,13 +70,13 @@ impl PrimaryConnection {
     pub(super) fn check_reply(&self, reply: Reply) -> Result<Reply, RelayStopReason> {
         match reply {
             Reply::Error(why) if why.starts_with("GAP") => Err(RelayStopReason::Restart(
-                "a side has lost its mark, or has that of another relay",
+                "a side has lost its mark, or has the mark of another relay",
             )),
             Reply::Error(why) if why.starts_with("LATE") => {
-                Err(RelayStopReason::Restart("writes were held up on their way"))
+                Err(RelayStopReason::Restart("writes were delayed in transit"))
             }
             Reply::Error(why) if why.starts_with("NOSCRIPT") => {
-                Err(RelayStopReason::Restart("an instance has forgotten its scripts"))
+                Err(RelayStopReason::Restart("an instance has lost its cached scripts"))
             }
             Reply::Error(why) => Err(RelayStopReason::Fault(format!("{}: {why}", self.address))),
             reply => Ok(reply),
@@ -84,7 +84,7 @@ impl PrimaryConnection {
     }
 
     pub(super) fn unexpected_reply(&self) -> RelayStopReason {
-        RelayStopReason::Fault(format!("{}: its reply makes no sense", self.address))
+        RelayStopReason::Fault(format!("{}: unexpected reply", self.address))
     }
 
     /// Returns one page of `SCAN`, `SSCAN` or the like, and the next cursor unless it was the last page.

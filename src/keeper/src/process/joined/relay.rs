@@ -224,7 +224,7 @@ impl SideConnection {
                 RelayStopReason::Fault(format!("{}: no reply", self.claimed.primary.address)),
             ),
             None if now.since(self.received_at) > STREAM_TIMEOUT_MS => Err(RelayStopReason::Fault(format!(
-                "keeper {}: the stream does not arrive",
+                "keeper {}: the stream is not arriving",
                 self.claimed.feed.keeper
             ))),
             _ => Ok(()),
@@ -478,7 +478,7 @@ impl RelayLoop<'_> {
                 Ok(feed) => feed,
                 Err(OpenStreamError::Gone) => {
                     return Err(RelayStopReason::Restart(
-                        "writes that were not sent yet are gone from the history",
+                        "unsent writes are no longer in the history",
                     ));
                 }
                 Err(OpenStreamError::Fault(why)) => return Err(RelayStopReason::Fault(why)),
@@ -529,7 +529,7 @@ impl RelayLoop<'_> {
                 let link = &mut self.follower.claimed.primary.link;
                 let sending = async { while link.pending() > 0 && link.next_reply().await.is_ok() {} };
                 _ = tokio::time::timeout(Duration::from_millis(REPLY_TIMEOUT_MS), sending).await;
-                RelayStopReason::Restart("the other region decides from now on")
+                RelayStopReason::Restart("the other region is now authoritative")
             }
         }
     }

@@ -72,7 +72,7 @@ impl KeeperStream {
         tls: &Tls,
     ) -> Result<Self, OpenStreamError> {
         if side.keepers.is_empty() {
-            return Err(OpenStreamError::Fault(format!("no keeper in {} is heard", side.region)));
+            return Err(OpenStreamError::Fault(format!("no keeper in {} is reachable", side.region)));
         }
         // For each keeper, why it could not answer with any password.
         let mut faults = BTreeMap::<Address, Option<String>>::new();
@@ -107,7 +107,7 @@ impl KeeperStream {
                         units: UnitAssembler::for_side(role),
                     });
                 }
-                Ok(Ok(_)) => "it has another history".to_owned(),
+                Ok(Ok(_)) => "it has a different replication history".to_owned(),
                 Ok(Err(ResyncError::Gone)) => {
                     faults.insert(keeper, None);
                     continue;
