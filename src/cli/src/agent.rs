@@ -23,56 +23,56 @@ const CONFIG: &str = "CFGSERVER_AGENT_CONFIG";
 const LOG_LEVEL: &str = "CFGSERVER_AGENT_LOG_LEVEL";
 const LOG_FORMAT: &str = "CFGSERVER_AGENT_LOG_FORMAT";
 
-pub(super) const HELP: &str = r#"Example of a configuration file:
+pub(super) const HELP: &str = r#"Example configuration file:
 
-  nodes = ["10.0.0.1:26379", "10.0.0.2:26379", "10.0.0.3:26379"]   # all nodes, at their --listen ports
-  state-dir = "/var/lib/cfgserver-agent"   # one per agent [default: cfgserver-agent beside this file]
-  # user = "proxy-agent"                   # if the nodes ask for a login [default: the default user]
-  # tls = true                             # speak TLS with the nodes; also tls-cert-file, tls-key-file, tls-name
+  nodes = ["10.0.0.1:26379", "10.0.0.2:26379", "10.0.0.3:26379"]   # all nodes, with their --listen ports
+  state-dir = "/var/lib/cfgserver-agent"   # one per agent [default: cfgserver-agent next to this file]
+  # user = "proxy-agent"                   # if the nodes require authentication [default: the default user]
+  # tls = true                             # use TLS to connect to the nodes; see also tls-cert-file, tls-key-file, tls-name
   # tls-ca-cert-file = "/etc/cfgserver-agent/ca.crt"
-  # password-file = "/etc/cfgserver-agent/password"   # read again when a node refuses the password
-  # region = "nj"                          # from whose replicas bdrp reads [default: that of this host's address]
+  # password-file = "/etc/cfgserver-agent/password"   # reloaded when a node rejects the password
+  # region = "nj"                          # bdrp reads from the replicas in this region [default: the region of this host's address]
 
   [proxy]
   kind = "nutcracker"                      # or "bdrp", "netease"
   template = "/etc/nutcracker/nutcracker.yml"
   restart = ["systemctl", "restart", "nutcracker"]
-  names = true                             # a new primary needs no restart, by names in /etc/hosts [default: false]
-  # hosts = "/etc/hosts"                   # the hosts file of the proxy
+  names = true                             # use names in /etc/hosts, so that a new primary needs no restart [default: false]
+  # hosts = "/etc/hosts"                   # the proxy's hosts file
   # run = ["nutcracker", "-c", "{file}", "-o", "/tmp/nc.log"]   # instead of restart: the agent runs the proxy
-  # stats = "127.0.0.1:22222"              # its statistics; false: none [default: as in run, or this]
+  # stats = "127.0.0.1:22222"              # the proxy's stats address, or false for none [default: taken from run, or this value]
   # output = "/run/nutcracker.yml"         # the file that the proxy reads [default: the template]
-  # clients-file = "/etc/bdrp/clients"     # bdrp: whom it serves, from clients in the fleet file; start bdrp with -w and this path
-  # check = ["nutcracker", "-t", "-c", "{file}"]   # checks a new file; [] for no check [default: this for nutcracker, else none]
+  # clients-file = "/etc/bdrp/clients"     # bdrp: client allowlist, from clients in the fleet file; start bdrp with -w and this path
+  # check = ["nutcracker", "-t", "-c", "{file}"]   # validates a new file; [] to disable [default: this for nutcracker, otherwise none]
 
   [groups]                                 # server = group, where the names differ
   shard-a = "orders-1"
-  "users/shard-b" = "users-2"              # pool/server, if other pools have a server of that name too
+  "users/shard-b" = "users-2"              # pool/server, if other pools have a server with the same name
 
-  [pools]                                  # pool of the file = pool of the cluster, where the names differ
-  sessions = false                         # follows none
-  # follow = false                         # only the pools that are named here follow one
-  # allow-key-moves = ["users"]            # pools whose keys may move when they begin to follow
-  # users-read = { pool = "users", reads = true }   # replicas in place of primaries; or-primary = true: the primary if there is none
-  # for-reads = ["old-read"]               # pools of replicas, whose addresses stay
+  [pools]                                  # pool in the proxy's file = pool in the cluster, where the names differ
+  sessions = false                         # tracks no pool in the cluster
+  # follow = false                         # only the pools listed here track a pool in the cluster
+  # allow-key-moves = ["users"]            # pools whose keys may be remapped when tracking starts
+  # users-read = { pool = "users", reads = true }   # use replicas instead of primaries; or-primary = true falls back to the primary
+  # for-reads = ["old-read"]               # pools of replicas whose addresses are left unchanged
 
-  [hook]                                   # instead of [proxy], or in addition
-  command = ["/usr/local/bin/on-change"]   # reads one JSON document from standard input for each change
-  groups = ["orders-1"]                    # [default: those of the proxy's file; required without one]
+  [hook]                                   # instead of, or in addition to, [proxy]
+  command = ["/usr/local/bin/on-change"]   # receives one JSON document on standard input for each change
+  groups = ["orders-1"]                    # [default: the groups in the proxy's file; required if there is none]
   timeout-ms = 10000                       # 1 to 3600000
 
   [pace]
-  debounce-ms = 30           # a change is applied when no other one followed for this time, up to 60000,
-  debounce-max-ms = 200      # or at the latest after this time, up to 60000; for coordinated failovers after 2 seconds
-  restart-pause-ms = 1000    # shortest pause between two restarts of the proxy; this and the next one up to 3600000
-  settle-ms = 5000           # changed replicas (bdrp: all changes) are applied when they lasted this long
-  refresh-ms = 10000         # interval at which all groups are looked up again, 100 to 3600000
+  debounce-ms = 30           # apply a change after this long without further changes; up to 60000
+  debounce-max-ms = 200      # maximum delay of a change (2 seconds for switchovers); up to 60000
+  restart-pause-ms = 1000    # minimum interval between proxy restarts; up to 3600000
+  settle-ms = 5000           # apply replica changes (bdrp: all changes) once they have lasted this long; up to 3600000
+  refresh-ms = 10000         # interval between lookups of all groups; 100 to 3600000
 
-Further keys: cluster (follow only the cluster with this cluster_id; a new id makes the agent change over), log-level,
-log-format. Relative paths are relative to the folder of the file.
+Other keys: cluster (track only the cluster with this cluster_id; change the id to move the agent to another cluster), log-level,
+log-format. Relative paths are resolved against the directory of the file.
 
-Environment: CFGSERVER_AGENT_CONFIG, CFGSERVER_AGENT_LOG_LEVEL, CFGSERVER_AGENT_LOG_FORMAT. Options win over the
-environment, the environment wins over the file.
+Environment: CFGSERVER_AGENT_CONFIG, CFGSERVER_AGENT_LOG_LEVEL, CFGSERVER_AGENT_LOG_FORMAT. The command line overrides the environment,
+which overrides the file.
 
 Exit codes: 0 success (status: up to date), 1 cannot start (status: not up to date), 64 invalid command line."#;
 
@@ -80,28 +80,28 @@ Exit codes: 0 success (status: up to date), 1 cannot start (status: not up to da
 pub(super) struct AgentArgs {
     #[command(subcommand)]
     verb: Option<AgentSubcommand>,
-    /// Configuration file of the agent, in TOML
+    /// Agent configuration file (TOML)
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
-    /// Log level [default: log-level of the file, or info]
+    /// Log level [default: log-level in the file, or info]
     #[arg(long, value_name = "LEVEL", global = true)]
     log_level: Option<LogLevel>,
-    /// Format of the log [default: log-format of the file, or text]
+    /// Log format [default: log-format in the file, or text]
     #[arg(long, value_name = "FORMAT", global = true)]
     log_format: Option<LogFormat>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum AgentSubcommand {
-    /// Show the state of the agent with this configuration; exit code 0 if it is up to date, else 1
+    /// Show the agent's status; exits with 0 if it is up to date, otherwise 1
     Status {
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Check the configuration, and print it with all defaults and with the group of each server
+    /// Validate the configuration and print it, including defaults and each server's group
     Check,
-    /// Hand the proxy back after the agent was stopped: plain addresses in its file, and no names in the hosts file
+    /// Release the proxy after stopping the agent: restore plain addresses in its file and remove the names from the hosts file
     Release,
 }
 
@@ -177,7 +177,7 @@ fn run_agent(config: &Config) -> u8 {
 
 fn check(config: &Config) -> anyhow::Result<u8> {
     let mut text = config.to_toml();
-    text.push_str("\n# Followed groups:\n");
+    text.push_str("\n# Tracked groups:\n");
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let followed = runtime.block_on(check_mapping(config))?;
     for line in followed.lines {
@@ -191,7 +191,7 @@ fn check(config: &Config) -> anyhow::Result<u8> {
     print(&text);
     anyhow::ensure!(
         followed.unmatched == 0,
-        "{}: {} not follow any group of the cluster",
+        "{}: {} not track any group in the cluster",
         config.file.display(),
         count_with_verb(followed.unmatched as u64, "server", ["does", "do"])
     );

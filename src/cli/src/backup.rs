@@ -18,9 +18,9 @@ Examples:
   cfgserver backup --node 10.1.0.11:26379 > cluster.backup
   cfgserver backup --key-file backup.key > cluster.backup    # encrypted
   cfgserver restore cluster.backup --data-dir /var/lib/cfgserver
-  cfgserver serve --data-dir /var/lib/cfgserver              # a cluster of one; further nodes are added with --join
+  cfgserver serve --data-dir /var/lib/cfgserver              # a single-node cluster; add more nodes with --join
 
-A key is made with: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)
+To generate a key: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)
 
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
@@ -35,16 +35,16 @@ pub(super) struct BackupArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
-    /// The backup, or - for standard input
+    /// Backup file, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Folder for the data of the new node: missing, or empty
+    /// Data directory of the new node; must be empty or not exist
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
-    /// Id of the new node
+    /// ID of the new node
     #[arg(long, value_name = "ID", default_value = "1")]
     node_id: BoundedInt<1, { NodeId::MAX }>,
-    /// File with the key of an encrypted backup
+    /// File containing the key of an encrypted backup
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]

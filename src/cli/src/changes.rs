@@ -16,35 +16,35 @@ use crate::{EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = "\
 Examples:
-  cfgserver changes                   # what is left to do
-  cfgserver changes --watch           # the same, until nothing is left
-  cfgserver changes orders-17         # of one group
-  cfgserver changes pause --for 2h    # no further step; failovers go on
-  cfgserver changes resume            # also needed once in a new cluster
-  cfgserver changes resume orders-17  # try a held group again
-  cfgserver changes cancel orders-17  # its present instances are the wanted ones
+  cfgserver changes                   # show pending maintenance operations
+  cfgserver changes --watch           # watch them until all have finished
+  cfgserver changes orders-17         # show one group only
+  cfgserver changes pause --for 2h    # start no further steps; failovers continue
+  cfgserver changes resume            # also needed once to enable maintenance in a new cluster
+  cfgserver changes resume orders-17  # retry a blocked group
+  cfgserver changes cancel orders-17  # keep the group's current instances
 
-Exit codes: 0 nothing is left to do, 2 something is left, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 nothing pending, 2 operations pending, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub(super) struct ChangesArgs {
-    /// pause, resume, cancel, or the name of a group [default: show what is left to do]
+    /// pause, resume, cancel, or a group name [default: show pending operations]
     #[arg(value_name = "pause|resume|cancel|GROUP")]
     word: Option<String>,
-    /// With resume and cancel: the group
+    /// Group to resume or cancel
     #[arg(value_name = "GROUP")]
     group: Option<String>,
     #[command(flatten)]
     operator: OperatorArgs,
     #[command(flatten)]
     nodes: NodesArgs,
-    /// With pause: go on by itself after this time, such as 30m or 2h
+    /// With pause: resume automatically after this time, such as 30m or 2h
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg)]
     pause_ms: Option<DurationMs>,
-    /// Print it again whenever it changes, until nothing is left
+    /// Keep printing updates until all operations have finished
     #[arg(long, conflicts_with = "json")]
     watch: bool,
-    /// Print it as JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -52,7 +52,7 @@ pub(super) struct ChangesArgs {
 pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let wanted = match line.word.as_deref() {
         Some("pause") => ChangesAction::Pause(line.pause_ms),
-        _ if line.pause_ms.is_some() => return Err(UsageError::misused("--for goes with pause")),
+        _ if line.pause_ms.is_some() => return Err(UsageError::misused("--for can only be used with pause")),
         Some("resume") => match line.group {
             Some(group) => ChangesAction::ResumeGroup(group),
             None => ChangesAction::Resume,
@@ -62,7 +62,7 @@ pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, 
             None => return Err(UsageError::misused("cancel needs the name of a group")),
         },
         _ if line.group.is_some() => {
-            return Err(UsageError::misused("a second word goes with resume and cancel"));
+            return Err(UsageError::misused("only resume and cancel take a second argument"));
         }
         _ => ChangesAction::Show {
             group: line.word,
@@ -119,22 +119,22 @@ pub(super) fn read_apply(line: ApplyArgs, variables: EnvVars) -> Result<Invocati
 }
 
 pub(super) const REGION_HELP: &str = "\
-Regions are data centres, with names for their zones in the fleet file. One has the primaries of a group, the others have replicas.
+A region is a data centre: a named set of zones in the fleet file. One region has a group's primary, and the others have replicas.
 
-  cfgserver region                                # how far behind each region is, and what it could take over
-  cfgserver region switch nj --check              # what would move, and what speaks against it
-  cfgserver region switch nj --pool sigma --yes   # a planned switch loses no write
-  cfgserver region home                           # every pool with a home in the fleet file returns there
-  cfgserver region takeover nj                    # after the loss of a region: shows what is lost, and asks
+  cfgserver region                                # show each region's replication lag and what it could take over
+  cfgserver region switch nj --check              # dry run: show what would move, and any blockers
+  cfgserver region switch nj --pool sigma --yes   # a region switchover loses no writes
+  cfgserver region home                           # move each pool back to its home region, if the fleet file sets one
+  cfgserver region takeover nj                    # after losing a region: show the data loss and ask for confirmation
 
-Exit codes: 0 done, 2 something is left to do, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 done, 2 operations pending, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct RegionArgs {
     #[command(subcommand)]
     verb: Option<RegionSubcommand>,
-    /// Print it as JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -143,11 +143,11 @@ pub(super) struct RegionArgs {
 
 #[derive(Debug, Subcommand)]
 enum RegionSubcommand {
-    /// Move primaries to another region while both are well; no write is lost
+    /// Move primaries to another region while both are healthy, without losing writes
     Switch(Box<MutationArgs<SwitchOptions>>),
-    /// Move the primaries of each pool to its home region; no write is lost
+    /// Move each pool's primaries to its home region, without losing writes
     Home(Box<MutationArgs<MoveOptions>>),
-    /// Promote the replicas of a region after the loss of another one
+    /// Promote a region's replicas after another region is lost
     Takeover(Box<MutationArgs<TakeoverOptions>>),
 }
 
@@ -170,17 +170,17 @@ pub(super) fn read_region(line: RegionArgs, variables: EnvVars) -> Result<Invoca
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RedisClusterSubcommand {
-    /// Make a replica the primary of its shard; no write is lost, unless its primary is dead (--force)
+    /// Promote a replica to primary of its shard; loses no writes unless the primary is down (--force)
     Promote(Box<MutationArgs<PromoteOptions>>),
-    /// Let a spare take the place of a node
+    /// Replace a node with a spare
     Replace(Box<MutationArgs<ReplaceOptions>>),
-    /// Bring a Redis Cluster back that has lost most of its primaries, or whose nodes have new addresses
+    /// Recover a Redis Cluster that has lost most of its primaries, or whose nodes have new addresses
     Takeover(Box<MutationArgs<ClusterTakeoverOptions>>),
-    /// Close slots that a migration has left open, or that two nodes claim
+    /// Close slots left open by a migration or claimed by two nodes
     Close(Box<MutationArgs<CloseOptions>>),
-    /// Move slots until no shard has 10 % more than the others
+    /// Migrate slots until the shards are balanced to within 10%
     Reshard(Box<MutationArgs<ReshardOptions>>),
-    /// Give up the keys of a shard that has lost all its nodes, and serve its slots again
+    /// Discard the keys of a shard that has lost all its nodes, and serve its slots again
     Abandon(Box<MutationArgs<AbandonOptions>>),
     /// Remove a dead node, or all dead nodes without slots
     Forget(Box<MutationArgs<ForgetNodeOptions>>),

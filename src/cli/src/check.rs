@@ -91,7 +91,7 @@ fn founding(node_id: NodeId, peers: Option<Peers>, join: Option<HostPort>) -> an
         (None, None) => Ok(BootstrapMode::SingleNode),
         (None, Some(seed)) => Ok(BootstrapMode::Join(seed)),
         (Some(_), Some(_)) => {
-            bail!("peers and join contradict each other: peers founds a cluster, join waits to be added to one")
+            bail!("peers and join are mutually exclusive: peers bootstraps a cluster, join waits to be added to one")
         }
         (Some(peers), None) if peers.0.contains_key(&node_id) => Ok(BootstrapMode::Peers(peers.0)),
         (Some(peers), None) => bail!("node-id {node_id} is not among the peers ({peers})"),
@@ -135,7 +135,7 @@ fn advertise(
             let own = match setting {
                 Some(setting) => setting,
                 None if listen.ip().is_unspecified() => {
-                    bail!("listen {listen} has no address for the other nodes: set advertise")
+                    bail!("listen {listen} is not an address that other nodes can connect to: set advertise")
                 }
                 None => listening.clone(),
             };
@@ -196,7 +196,7 @@ fn check_loopback_only(listen: SocketAddr, advertise: &HostPort, founding: &Boot
     } else {
         return Ok(());
     };
-    bail!("a cluster that reaches beyond loopback ({beyond}) needs a secret: set cluster-secret-file")
+    bail!("a cluster with a non-loopback address ({beyond}) needs a secret: set cluster-secret-file")
 }
 
 fn limits(layer: &Layer) -> anyhow::Result<Limits> {
@@ -321,7 +321,7 @@ mod tests {
     fn founding_and_joining_exclude_each_other() {
         refused(
             &[THREE, "join = \"127.0.0.1:9\""],
-            "peers and join contradict each other",
+            "peers and join are mutually exclusive",
         );
     }
 
@@ -371,7 +371,7 @@ mod tests {
     fn a_joining_node_needs_an_address_for_the_others() {
         let (_file, secret) = secret();
         let lines = ["listen = \"0.0.0.0:26379\"", "join = \"10.0.0.1:26379\"", &secret];
-        refused(&lines, "has no address for the other nodes: set advertise");
+        refused(&lines, "is not an address that other nodes can connect to: set advertise");
         let lines = ["listen = \"10.0.0.4:26379\"", "join = \"10.0.0.1:26379\"", &secret];
         assert_eq!(checked(&lines).unwrap().advertise.to_string(), "10.0.0.4:26379");
     }
@@ -385,7 +385,7 @@ mod tests {
             &["proxy-listen = \"127.0.0.1:0\""],
             "proxy-listen needs a port other than 0",
         );
-        let fault = "proxy-listen 127.0.0.1:26379 needs another port than listen";
+        let fault = "proxy-listen 127.0.0.1:26379 must use a different port from listen";
         refused(&["proxy-listen = \"127.0.0.1:26379\""], fault);
         refused(
             &["proxy-listen = \"127.0.0.1:26379\"", "listen = \"0.0.0.0:26379\""],

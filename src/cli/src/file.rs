@@ -48,7 +48,7 @@ impl Layer {
                 return Err(refuse(format!("duplicate key: {name} is given twice")));
             }
             let value =
-                argument(value.get_ref()).ok_or_else(|| refuse(format!("{name}: expected a text or a number")))?;
+                argument(value.get_ref()).ok_or_else(|| refuse(format!("{name}: expected a string or a number")))?;
             layer = Self::of_option(&name, OsStr::new(&value)).map_err(refuse)?.over(layer);
             given.push(name);
         }
@@ -130,7 +130,7 @@ mod tests {
             ("\n\nlisten = \"nowhere\"", 3, "is not IP:PORT"),
             ("stall-ms = 200\nnode-id = 0", 2, "must be a whole number from 1"),
             ("node-id = 99999999999999999999", 1, "must be a whole number from 1"),
-            ("node-id = 1.5", 1, "expected a text or a number"),
+            ("node-id = 1.5", 1, "expected a string or a number"),
             ("data-dir = \"\"", 1, "a value is required"),
             ("log-level = \"loud\"", 1, "[possible values: error, warn, info"),
             ("config = \"other.toml\"", 1, "unknown field `config`"),

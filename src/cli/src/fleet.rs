@@ -20,7 +20,7 @@ Instance m of group g listens on 127.<NETWORK + m>.<g / 250>.<g % 250 + 1>:PORT.
     redis-cli -p 7999 FLEET STATUS
     redis-cli -p 7999 FLEET HELP
 
-Each instance needs one file descriptor, and one more for each connection. If the limit of a process is too low, start
+Each instance needs one file descriptor, and one more for each connection. If the per-process limit is too low, start
 several fleets with different values of --first-group.";
 
 #[derive(Debug, Args)]
@@ -33,10 +33,10 @@ pub(super) struct FakeFleetArgs {
     /// Print a SENTINEL MONITOR command with this quorum for each group, and exit; with --shards, a fleet file
     #[arg(long, value_name = "QUORUM")]
     list: Option<u32>,
-    /// Certificate of the instances, which then speak nothing but TLS
+    /// TLS certificate for the instances, which then accept only TLS connections
     #[arg(long, value_name = "FILE", requires = "tls_key_file")]
     tls_cert_file: Option<PathBuf>,
-    /// Private key of --tls-cert-file
+    /// Private key for --tls-cert-file
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     tls_key_file: Option<PathBuf>,
     /// Log level

@@ -11,13 +11,13 @@ use crate::{CommandLine, UsageError};
 /// The sections of the `--help` overview, each with its subcommands.
 const GROUPS: [(&str, &[&str]); 4] = [
     (
-        "Look",
+        "Inspection commands",
         &[
             "status", "changes", "history", "lost", "config", "plan", "export", "help",
         ],
     ),
     (
-        "Change",
+        "Management commands",
         &[
             "failover",
             "drain",
@@ -33,7 +33,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         ],
     ),
     (
-        "Run",
+        "Services and tools",
         &[
             "serve",
             "check-config",
@@ -44,7 +44,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "man",
         ],
     ),
-    ("Repair", &["backup", "restore", "recover", "reset-password"]),
+    ("Backup and recovery commands", &["backup", "restore", "recover", "reset-password"]),
 ];
 
 /// Commands to suggest, each with the unknown subcommand names that trigger it. Some of these names
@@ -125,7 +125,7 @@ pub(super) fn usage_error(error: &clap::Error, argv: &[OsString]) -> UsageError 
     let known = |(_, words): &&(&str, &[&str])| words.contains(&word.to_ascii_lowercase().as_str());
     match SUGGESTIONS.iter().find(known).filter(|_| is_command) {
         Some((command, _)) => UsageError::misused(format!(
-            "there is no command '{word}'. Did you mean this?\n\n    {command}\n\nAll commands: cfgserver --help"
+            "unknown command '{word}'. Did you mean this?\n\n    {command}\n\nAll commands: cfgserver --help"
         )),
         None => UsageError::usage(error),
     }
@@ -149,8 +149,8 @@ mod tests {
         assert_eq!(grouped.into_iter().collect::<BTreeSet<_>>(), all);
         let help = super::program().render_help().to_string();
         for line in [
-            "Look:\n  status ",
-            "\n\nRepair:\n  backup ",
+            "Inspection commands:\n  status ",
+            "\n\nBackup and recovery commands:\n  backup ",
             "\n\nOptions:\n",
             "--config",
         ] {

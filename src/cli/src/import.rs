@@ -19,35 +19,35 @@ use crate::tools::import::{
 };
 use crate::{EnvVars, Invocation, UsageError};
 
-pub(super) const HELP: &str = r#"Without --apply, the command only prints the plan. An interrupted import can be repeated, and a second one
-changes nothing.
+pub(super) const HELP: &str = r#"Without --apply, the command only prints the plan.
+Importing is idempotent, so an interrupted import can safely be repeated.
 
   cfgserver import sentinel.conf                       # print the plan
-  cfgserver import sentinel.conf --apply               # monitor the groups, in mode observe
-  cfgserver import --from 10.0.0.1:26379 --apply       # the same from a running Sentinel
-  cfgserver import --from 10.0.0.1:26379 --from-tls --tls-ca-cert-file ca.crt   # from one that speaks TLS
-  cfgserver import --mode manage --apply               # after all Sentinels were stopped: let the nodes act
-  cfgserver import --mode observe --apply              # stop the nodes from acting
-  cfgserver export > groups.conf                       # the groups as lines of a sentinel.conf
-  cfgserver import --format toml */nutcracker.yml sentinel.conf > fleet.toml   # the pools of proxies, as a fleet file
-  cfgserver import --redis-cluster 10.1.0.1:7001 --name carts >> fleet.toml    # the section of a Redis Cluster
+  cfgserver import sentinel.conf --apply               # monitor the groups in observe mode
+  cfgserver import --from 10.0.0.1:26379 --apply       # the same, from a running Sentinel
+  cfgserver import --from 10.0.0.1:26379 --from-tls --tls-ca-cert-file ca.crt   # from a Sentinel that uses TLS
+  cfgserver import --mode manage --apply               # after stopping all Sentinels: let the nodes manage the groups
+  cfgserver import --mode observe --apply              # return to observe mode
+  cfgserver export > groups.conf                       # export the groups in sentinel.conf format
+  cfgserver import --format toml */nutcracker.yml sentinel.conf > fleet.toml   # convert proxy pools to a fleet file
+  cfgserver import --redis-cluster 10.1.0.1:7001 --name carts >> fleet.toml    # add a section for a Redis Cluster
 
-The plan marks each group as new (+), with changed settings (~), unchanged (=) or refused (!). If one is refused,
-nothing is done at all: correct the group, or leave it out with --skip-refused or --without. In mode observe, the nodes
-send no orders to the instances, and adopt the failovers of Sentinel. Without --mode, new groups are in mode observe,
-and the others keep their mode.
+The plan marks each group as new (+), changed (~), unchanged (=) or refused (!). If any group is refused, nothing is imported: fix the
+group, or skip it with --skip-refused or --without.
 
-Included files are read as Redis reads them: their paths may be patterns, and are relative to the folder in which the
-import is started, or to dir if FILE sets it before the include.
+In observe mode, the nodes do not reconfigure instances, and adopt Sentinel's failovers. Without --mode, new groups start in observe mode
+and existing groups keep their mode.
 
-A running Sentinel does not return auth-user, auth-pass, rename-command and master-reboot-down-after-period. Passwords
-are never printed. They come from files that not everyone can read, or from the environment:
+Includes are handled as in Redis: paths may be glob patterns, and are relative to the current directory, or to dir if FILE sets it before
+the include. A running Sentinel does not report auth-user, auth-pass, rename-command or master-reboot-down-after-period.
+
+Passwords are never printed. They are read from files, which must not be world-readable, or from the environment:
 
   CFGSERVER_NODES                        --node
   CFGSERVER_NODES_USER                   --node-user
   CFGSERVER_NODES_PASSWORD_FILE          --node-password-file
   CFGSERVER_NODES_PASSWORD               the password for the nodes
-  CFGSERVER_IMPORT_TO, ..._TO_USER,      the same for import alone
+  CFGSERVER_IMPORT_TO, ..._TO_USER,      the same, for import only
   ..._TO_PASSWORD_FILE, ..._TO_PASSWORD
   CFGSERVER_IMPORT_FROM_USER             --from-user
   CFGSERVER_IMPORT_FROM_PASSWORD_FILE    --from-password-file
@@ -56,114 +56,115 @@ are never printed. They come from files that not everyone can read, or from the 
   CFGSERVER_IMPORT_AUTH_PASS_FILE        --auth-pass-file
   CFGSERVER_IMPORT_AUTH_PASS             the password for the instances
 
-Options win over the environment, and a file over a password in the environment.
+The command line overrides the environment, and a password file overrides a password in the environment.
 
-Exit codes: 0 done, nothing to do, or only printed; 1 refused or failed; 64 invalid command line."#;
+Exit codes: 0 done, nothing to do, or plan printed; 1 refused or failed; 64 invalid command line."#;
 
-pub(super) const EXPORT_HELP: &str = r#"The password comes from a file that not everyone can read, or from the environment:
+pub(super) const EXPORT_HELP: &str = r#"The password is read from a file, which must not be world-readable, or from the environment:
 
   CFGSERVER_NODES                        --node
   CFGSERVER_NODES_USER                   --node-user
   CFGSERVER_NODES_PASSWORD_FILE          --node-password-file
   CFGSERVER_NODES_PASSWORD               the password for the nodes
 
-Options win over the environment, and a file over a password in the environment."#;
+The command line overrides the environment, and a password file overrides a password in the environment."#;
 
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// Path of a sentinel.conf; with --format toml, of the files of proxies as well
+    /// Path to a sentinel.conf; with --format toml, also proxy configuration files
     #[arg(value_name = "FILE", conflicts_with = "from")]
     files: Vec<PathBuf>,
-    /// Print a fleet file with the pools of the proxies, and import nothing
+    /// Print a fleet file with the proxies' pools instead of importing
     #[arg(long, value_name = "toml", value_parser = ["toml"], conflicts_with_all = ["from", "apply", "mode"])]
     format: Option<String>,
-    /// Print the section of the fleet file for the Redis Cluster of this node, and import nothing
+    /// Print the fleet file section for this node's Redis Cluster instead of importing
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["files", "from", "apply", "mode"])]
     redis_cluster: Option<HostPort>,
-    /// With --redis-cluster: its name in the file
+    /// With --redis-cluster: name of the Redis Cluster in the fleet file
     #[arg(long, value_name = "NAME", requires = "redis_cluster", default_value = "main", value_parser = |name: &str| RedisClusterName::new(name))]
     name: RedisClusterName,
-    /// With --redis-cluster: speak TLS with that node, with the same CAs and certificate as with the nodes
+    /// With --redis-cluster: use TLS, with the same CAs and certificate as for the cfgserver nodes
     #[arg(long, requires = "redis_cluster")]
     redis_cluster_tls: bool,
-    /// Address of a running Sentinel, instead of a file
+    /// Import from the running Sentinel at this address instead of a file
     #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
     from: Option<HostPort>,
-    /// Nodes of the cluster; the first one that answers is asked [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
+    /// Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
     #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "to")]
     node: Vec<HostPort>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
     #[arg(long, value_name = "NAME", visible_alias = "to-user")]
     node_user: Option<String>,
-    /// File with the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in CFGSERVER_NODES_PASSWORD]
+    /// File containing the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in
+    /// CFGSERVER_NODES_PASSWORD]
     #[arg(long, value_name = "FILE", visible_alias = "to-password-file")]
     node_password_file: Option<PathBuf>,
     #[command(flatten)]
     tls: TlsArgs,
-    /// Mode of the groups; without FILE and --from, only the mode of the existing groups is changed
+    /// Mode to set for the groups; without FILE or --from, only changes the mode of existing groups
     #[arg(long, value_name = "observe|manage", value_parser = mode())]
     mode: Option<GroupMode>,
     /// Import only groups whose names match, as in SENTINEL RESET; may be repeated [default: all]
     #[arg(long, value_name = "PATTERN")]
     group: Vec<String>,
-    /// Leave out groups whose names match; may be repeated
+    /// Skip groups whose names match; may be repeated
     #[arg(long, value_name = "PATTERN")]
     without: Vec<String>,
     /// Apply the plan [default: only print it]
     #[arg(long)]
     apply: bool,
-    /// Let the nodes manage groups although Sentinels watch them: both replace primaries then, perhaps by different ones
+    /// Manage groups even if Sentinels still monitor them; both then perform failovers, and may promote different replicas
     #[arg(long)]
     beside_sentinels: bool,
     #[command(flatten)]
     operator: OperatorArgs,
-    /// Leave out refused groups and lines, instead of doing nothing at all
+    /// Skip refused groups and lines instead of aborting the import
     #[arg(long)]
     skip_refused: bool,
-    /// Leave out notification-script and client-reconfig-script
+    /// Skip notification-script and client-reconfig-script
     #[arg(long)]
     without_scripts: bool,
-    /// Take over requirepass, user and aclfile even if the cluster has groups, and serves clients without a login
+    /// Import requirepass, user and aclfile even if the cluster already has groups and serves unauthenticated clients
     #[arg(long, conflicts_with = "without_users")]
     users: bool,
-    /// Leave out requirepass, user and aclfile
+    /// Skip requirepass, user and aclfile
     #[arg(long)]
     without_users: bool,
-    /// Remove and monitor anew a group that the cluster has at another address, instead of refusing it
+    /// Remove and re-add a group that the cluster has at a different address, instead of refusing it
     #[arg(long)]
     replace: bool,
-    /// Set passwords again where the cluster has one, which cannot be compared, and users that differ
+    /// Overwrite existing passwords (which cannot be compared) and users that differ
     #[arg(long)]
     secrets: bool,
     /// User name for the Sentinel
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "files")]
     from_user: Option<String>,
-    /// File with the password for the Sentinel
+    /// File containing the password for the Sentinel
     #[arg(long, value_name = "FILE", requires = "from", conflicts_with = "files")]
     from_password_file: Option<PathBuf>,
-    /// Speak TLS with the Sentinel, with the same CAs and certificate as with the nodes
+    /// Use TLS to connect to the Sentinel, with the same CAs and certificate as for the nodes
     #[arg(long, requires = "from", conflicts_with = "files")]
     from_tls: bool,
-    /// User name for the instances, for groups without a password in the source
+    /// User name for the instances of groups that have no password in the source
     #[arg(long, value_name = "NAME")]
     auth_user: Option<String>,
-    /// File with the password for the instances, for groups without one in the source
+    /// File containing the password for the instances of groups that have none in the source
     #[arg(long, value_name = "FILE")]
     auth_pass_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
-    /// Address of any node of the cluster [default: 127.0.0.1:26379]
+    /// Address of any cluster node [default: 127.0.0.1:26379]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
     from: Option<HostPort>,
-    /// Print a fleet file, for cfgserver apply
+    /// Print a fleet file for use with cfgserver apply
     #[arg(long, value_name = "toml", value_parser = ["toml"])]
     format: Option<String>,
-    /// Change values in the files of a fleet, so that they say what is there now; comments and order stay
+    /// Update fleet files in place to match the cluster, preserving comments and order
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "users")]
     update: Vec<PathBuf>,
-    /// Print the users too, with the hashes of their passwords
+    /// Include users and their password hashes
     #[arg(long, conflicts_with = "format")]
     users: bool,
     #[command(flatten)]
@@ -218,7 +219,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
         return read_proxy_files(line, variables);
     }
     if line.files.len() > 1 {
-        let fault = "import takes one sentinel.conf; the files of several proxies need --format toml";
+        let fault = "import takes a single sentinel.conf; use --format toml for proxy configuration files";
         return Err(UsageError::misused(fault));
     }
     let file = line.files.into_iter().next();
@@ -252,8 +253,8 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
         }
     };
     if matches!(origin, ImportOrigin::Live(_)) && mode == Some(GroupMode::Manage) {
-        let fault = "--mode manage cannot be used with --from, because the running Sentinel also replaces primaries: import \
-                     in mode observe, stop all Sentinels, then run import --mode manage";
+        let fault = "--mode manage cannot be used with --from, because the running Sentinel also performs failovers: import \
+            in observe mode, stop all Sentinels, then run import --mode manage";
         return Err(UsageError::misused(fault));
     }
     if matches!(origin, ImportOrigin::Cluster(_)) && (line.replace || line.secrets) {
@@ -304,7 +305,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
 /// cluster for its groups.
 fn read_proxy_files(line: ImportArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     if line.files.is_empty() {
-        let fault = "import --format toml needs the files of the proxies, such as nutcracker.yml";
+        let fault = "import --format toml needs proxy configuration files, such as nutcracker.yml";
         return Err(UsageError::misused(fault));
     }
     let server_login = server_login(&line, &variables)?;

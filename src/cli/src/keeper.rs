@@ -15,29 +15,29 @@ use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 const HOUR_MS: u64 = 3_600_000;
 
 pub(super) const HELP: &str = "\
-A keeper belongs into each region, on a host with a disk. It follows the groups whose primaries are there, and the leader has the \
-replicas of other regions follow it. After a cut of the link they go on where they were.
+Run a keeper in each region, on a host with a disk. It stores the replication stream of the groups whose primaries are in its region, and
+the leader points the replicas in other regions at it. After a network partition, they continue where they left off.
 
-    cfgserver keeper --listen 10.1.0.5:6390 --dir /var/lib/cfgserver-keeper --node 10.1.0.1:26379,10.1.0.2:26379
-    redis-cli -h 10.1.0.5 -p 6390 INFO keeper      # what it follows
+  cfgserver keeper --listen 10.1.0.5:6390 --dir /var/lib/cfgserver-keeper --node 10.1.0.1:26379,10.1.0.2:26379
+  redis-cli -h 10.1.0.5 -p 6390 INFO keeper      # show the groups that it replicates
 
-Manual: docs/keeper.md";
+Manual: docs/multi-region/keeper.md";
 
 #[derive(Debug, Args)]
 pub(super) struct KeeperArgs {
-    /// Address for the replicas of other regions
+    /// Address to listen on for replicas in other regions
     #[arg(long, value_name = "IP:PORT")]
     listen: SocketAddr,
-    /// Address under which replicas and nodes know this keeper [default: that of --listen]
+    /// Address to advertise to replicas and nodes [default: --listen]
     #[arg(long, value_name = "IP:PORT")]
     advertise: Option<Address>,
-    /// Folder for the histories of the groups
+    /// Directory for the replication backlogs
     #[arg(long, value_name = "FOLDER")]
     dir: PathBuf,
-    /// Hours for which a history is kept
+    /// Backlog retention time, in hours
     #[arg(long, value_name = "HOURS", default_value = "24")]
     keep_hours: BoundedInt<1, 8_760>,
-    /// Most bytes of all histories on disk; the oldest parts go
+    /// Maximum total size of the backlogs on disk; the oldest data is deleted first
     #[arg(long, value_name = "BYTES", default_value = "10737418240")]
     disk_bytes: BoundedInt<{ 64 << 20 }, { 1 << 50 }>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub(super) struct KeeperArgs {
     /// Log level
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log_level: LogLevel,
-    /// Format of the log
+    /// Log format
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
 }
@@ -60,7 +60,7 @@ pub(super) fn read(mut line: KeeperArgs, variables: EnvVars) -> Result<Invocatio
     let address = line.advertise.unwrap_or(listen);
     if address.ip.is_unspecified() || address.port == 0 {
         return Err(UsageError::misused(
-            "keeper needs --advertise IP:PORT: replicas cannot connect to the address of --listen",
+            "keeper needs --advertise IP:PORT: replicas cannot connect to the --listen address",
         ));
     }
     let config = KeeperConfig {

@@ -42,140 +42,142 @@ layer! {
     /// The settings of one source. Each may be missing.
     #[derive(Clone, Debug, Default, PartialEq, Args)]
     pub struct Layer {
-        /// Id of this node, unique in its cluster and never reused [default: 1]
+        /// ID of this node; must be unique in the cluster and never reused [default: 1]
         #[arg(long, value_name = "ID")]
         pub node_id: Option<BoundedInt<1, { i64::MAX as u64 }>>,
         /// Address to listen on [default: 127.0.0.1:26379]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub listen: Option<SocketAddr>,
-        /// Address of a second, read-only listener for old proxies: it publishes only changed addresses, and only of groups
-        /// that these proxies support. It needs another port number than --listen [default: none]
+        /// Address of a second, read-only listener for Sentinel-aware proxies. It publishes only address changes, and only for
+        /// groups that these proxies support. Must use a different port from --listen [default: none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub proxy_listen: Option<SocketAddr>,
-        /// Addresses and networks whose clients may connect to --proxy-listen; other connections are reset, with at most one
-        /// line a minute and address in the log [default: all]
+        /// Addresses and networks allowed to connect to --proxy-listen. Other connections are reset, and logged at most once a
+        /// minute per address [default: all]
         #[arg(long, value_name = "CIDR,...")]
         pub proxy_allow: Option<Networks>,
-        /// Address for HTTP: the page for browsers, metrics for Prometheus, the health of this node, and status as JSON. It needs
-        /// a port number of its own [default: none]
+        /// HTTP address for the web UI, Prometheus metrics, health checks and JSON status. Must use a port of its own [default:
+        /// none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub http_listen: Option<SocketAddr>,
-        /// Folder for the data of this node [default: ./cfgserver-data]
+        /// Data directory of this node [default: ./cfgserver-data]
         #[arg(long, value_name = "FOLDER")]
         pub data_dir: Option<PathBuf>,
-        /// Folder for the writes that a failover has lost, as commands; only the user of this node can read them [default: none]
+        /// Directory in which to save writes lost in a failover, as commands; readable only by the node's user [default: none]
         #[arg(long, value_name = "FOLDER")]
         pub lost_writes_dir: Option<PathBuf>,
-        /// Most bytes of all files in --lost-writes-dir; the oldest ones go [default: 1073741824]
+        /// Maximum total size of --lost-writes-dir; the oldest files are deleted first [default: 1073741824]
         #[arg(long, value_name = "BYTES")]
         pub lost_writes_bytes: Option<BoundedInt<4_096, { 1 << 50 }>>,
-        /// Found a cluster of these nodes, this one included, 15 at most; the same value on every node. A node that has data
-        /// ignores it [default: a cluster of this node alone]
+        /// Bootstrap a cluster from these nodes (up to 15, including this one). Use the same value on every node. Ignored if
+        /// the node already has data [default: a single-node cluster]
         #[arg(long, value_name = "ID=HOST[:PORT],...")]
         pub peers: Option<Peers>,
-        /// Start without data, and wait to be added to the cluster of this node; excludes --peers
+        /// Start without data and wait to be added to the given node's cluster; cannot be used with --peers
         #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
         pub join: Option<HostPort>,
-        /// Address of this node for peers and clients. Needed where others cannot reach that of --listen, such as 0.0.0.0, or
-        /// where addresses are translated [default: its entry in --peers, or --listen]
+        /// Address to advertise to peers and clients. Required if they cannot connect to the --listen address, such as 0.0.0.0,
+        /// or behind NAT [default: this node's entry in --peers, or --listen]
         #[arg(long, value_name = "HOST:PORT")]
         pub advertise: Option<HostPort>,
-        /// File with the secret that the nodes of a cluster share. Several nodes need one as soon as an address is not loopback
+        /// File containing the secret shared by the cluster's nodes. Required for a multi-node cluster with any non-loopback
+        /// address
         #[arg(long, value_name = "FILE")]
         pub cluster_secret_file: Option<PathBuf>,
-        /// File with the former secret, which is accepted too while the nodes get a new one [default: none]
+        /// File containing the previous secret, which is also accepted during secret rotation [default: none]
         #[arg(long, value_name = "FILE")]
         pub previous_cluster_secret_file: Option<PathBuf>,
-        /// Address where clients must speak TLS. Without --listen it is the only one [default: none]
+        /// Address to listen on for TLS connections only. Without --listen, the node listens only here [default: none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub tls_listen: Option<SocketAddr>,
-        /// Certificate of this node in PEM form, followed by those of intermediate CAs. With it, clients of --listen may speak
-        /// TLS as well
+        /// This node's certificate in PEM format, followed by any intermediate CA certificates. Also lets clients use TLS on
+        /// --listen
         #[arg(long, value_name = "FILE")]
         pub tls_cert_file: Option<PathBuf>,
-        /// Private key of --tls-cert-file
+        /// Private key for --tls-cert-file
         #[arg(long, value_name = "FILE")]
         pub tls_key_file: Option<PathBuf>,
-        /// Certificate that this node shows to Redis instances and peers [default: --tls-cert-file]
+        /// Client certificate to present to Redis instances and peers [default: --tls-cert-file]
         #[arg(long, value_name = "FILE")]
         pub tls_client_cert_file: Option<PathBuf>,
-        /// Private key of --tls-client-cert-file
+        /// Private key for --tls-client-cert-file
         #[arg(long, value_name = "FILE")]
         pub tls_client_key_file: Option<PathBuf>,
-        /// Certificates of the CAs that this node trusts
+        /// Trusted CA certificates
         #[arg(long, value_name = "FILE")]
         pub tls_ca_cert_file: Option<PathBuf>,
-        /// Whether clients that speak TLS need a certificate; optional: they may have none, but not a wrong one
-        /// [default: yes with --tls-ca-cert-file, otherwise no]
+        /// Require a certificate from TLS clients; optional: verify it only if one is presented [default: yes with
+        /// --tls-ca-cert-file, otherwise no]
         #[arg(long, value_name = "YES|NO|OPTIONAL")]
         pub tls_auth_clients: Option<AuthClients>,
-        /// Connect to the other nodes by TLS [default: no]
+        /// Use TLS to connect to the other nodes [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub tls_peers: Option<YesNo>,
         /// Log level [default: info]
         #[arg(long, value_name = "LEVEL")]
         pub log_level: Option<LogLevel>,
-        /// Format of the log [default: text]
+        /// Log format [default: text]
         #[arg(long, value_name = "FORMAT")]
         pub log_format: Option<LogFormat>,
-        /// Reply to every connection on --listen exactly as Sentinel does: every subscriber gets every event, and INFO sentinel
-        /// has Sentinel's order and count, also for proxies that cannot handle that. Serve those on --proxy-listen [default: no]
+        /// Behave exactly like Sentinel on --listen: every subscriber gets every event, and INFO sentinel uses Sentinel's order
+        /// and count, even for proxies that cannot handle this. Point such proxies at --proxy-listen [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub strict_sentinel: Option<YesNo>,
-        /// yes: clients on other machines can only read until they have logged in with a password [default: no]
+        /// Make remote clients read-only until they authenticate with a password [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub protected: Option<YesNo>,
-        /// yes: as --protected yes, in a cluster that this node founds with it; where --protected is set, that holds. The Debian
-        /// package and the image have it [default: no]
+        /// Like --protected yes, but only for a cluster that this node bootstraps with this option; --protected takes
+        /// precedence. Set by the Debian package and the container image [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub protect_new_cluster: Option<YesNo>,
-        /// applied: answer lookups from the state that this node has applied, also without a majority; contact: reply -LOADING
-        /// while no majority has been in contact with the leader for 550 ms. Connections stay open [default: applied]
+        /// applied: answer lookups from this node's applied state, even without a majority; contact: reply -LOADING once the
+        /// leader has had no contact with a majority for 550 ms. Connections stay open [default: applied]
         #[arg(long, value_name = "POLICY")]
         pub read_policy: Option<ReadPolicy>,
         /// Refuse SENTINEL SET of notification-script and client-reconfig-script on this node, and run no scripts
         /// [default: yes]
         #[arg(long, value_name = "YES|NO")]
         pub deny_scripts_reconfig: Option<YesNo>,
-        /// leader: run scripts only while this node is the leader, so that they run once for each event; always: run them on
-        /// this node at any time, as every Sentinel does [default: leader]
+        /// leader: run scripts only while this node is the leader, so that they run once per event; always: run them whether or
+        /// not it is the leader, as every Sentinel does [default: leader]
         #[arg(long, value_name = "WHEN")]
         pub run_scripts: Option<RunScripts>,
-        /// all: every node probes every primary at full rate, and the leader also the replicas; few: only the leader and enough
-        /// other nodes for a quorum and one more probe a primary, for large fleets. The same value on every node [default: all]
+        /// all: every node probes every primary at full rate, and the leader also probes the replicas; few (for large fleets):
+        /// each primary is probed only by the leader and enough other nodes for a quorum plus one. Use the same value on every
+        /// node [default: all]
         #[arg(long, value_name = "NODES")]
         pub probed_by: Option<ProbedBy>,
-        /// Longest round trip between two nodes, in milliseconds, at which the leader stays stable; the same value on every
-        /// node, 200 to 800. A dead leader is replaced after 5 to 8 times this value, and a leader that is cut off can send
-        /// orders for up to 3 times this value [default: 200]
+        /// Maximum round-trip time between nodes at which leadership stays stable, in milliseconds, 200 to 800. Use the same
+        /// value on every node. A failed leader is replaced after 5 to 8 times this value, and a partitioned leader can keep
+        /// sending commands for up to 3 times this value [default: 200]
         #[arg(long, value_name = "MS")]
         pub round_trip_ms: Option<BoundedInt<{ RoundTrip::DEFAULT_MS }, 800>>,
-        /// Most connections at the same time, 128 to 1000000 [default: 10000]
+        /// Maximum number of concurrent connections, 128 to 1000000 [default: 10000]
         #[arg(long, value_name = "COUNT")]
         pub connections_max: Option<BoundedInt<128, 1_000_000>>,
-        /// How many of them are reserved for peers and operators, 8 or more [default: 64]
+        /// Number of connections reserved for peers and operators, at least 8 [default: 64]
         #[arg(long, value_name = "COUNT")]
         pub connections_reserve: Option<BoundedInt<8, 1_000_000>>,
         /// Bytes that may be queued for a subscriber before it is disconnected, 4096 to 1073741824 [default: 33554432]
         #[arg(long, value_name = "BYTES")]
         pub subscriber_queue_bytes: Option<BoundedInt<4_096, 1_073_741_824>>,
-        /// Time limit for receiving the rest of an incomplete request, in milliseconds, 100 to 3600000 [default: 60000]
+        /// Timeout for receiving the rest of an incomplete request, in milliseconds, 100 to 3600000 [default: 60000]
         #[arg(long, value_name = "MS")]
         pub half_frame_ms: Option<BoundedInt<100, HOUR_MS>>,
-        /// Time limit for a write that is forwarded to the leader, in milliseconds, 100 to 3600000 [default: 5000]
+        /// Timeout for a write forwarded to the leader, in milliseconds, 100 to 3600000 [default: 5000]
         #[arg(long, value_name = "MS")]
         pub forward_ms: Option<BoundedInt<100, HOUR_MS>>,
-        /// Shortest pause between two probes of an instance, in milliseconds, 10 to 1000 [default: 50]
+        /// Minimum interval between probes of an instance, in milliseconds, 10 to 1000 [default: 50]
         #[arg(long, value_name = "MS")]
         pub probe_floor_ms: Option<BoundedInt<10, 1_000>>,
-        /// Pause between two INFO of a healthy instance, in milliseconds, 100 to 3600000 [default: 10000]
+        /// Interval between INFO requests to a healthy instance, in milliseconds, 100 to 3600000 [default: 10000]
         #[arg(long, value_name = "MS")]
         pub info_every_ms: Option<BoundedInt<100, HOUR_MS>>,
-        /// If this node itself was paused for at least this time, the pause does not count as silence of an instance, in
-        /// milliseconds, 100 to 60000 [default: 500]
+        /// If this node stalls for at least this long, the stall does not count as instance downtime; in milliseconds, 100 to
+        /// 60000 [default: 500]
         #[arg(long, value_name = "MS")]
         pub stall_ms: Option<BoundedInt<100, 60_000>>,
-        /// TOML file with settings, which have the names of these options
+        /// Configuration file (TOML); its keys are the names of these options
         #[arg(long, value_name = "FILE")]
         pub config: Option<PathBuf>,
     }
@@ -334,7 +336,7 @@ pub enum YesNo {
 pub enum ProbedBy {
     /// All nodes
     All,
-    /// The leader, and enough other nodes for a quorum and one more
+    /// The leader and enough other nodes for a quorum plus one
     Few,
 }
 

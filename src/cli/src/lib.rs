@@ -61,18 +61,20 @@ pub const EXIT_USAGE: u8 = 64;
 /// Exit code when a running node failed in a way that leaves its state unknown.
 pub const EXIT_FATAL: u8 = 70;
 
+const ABOUT: &str = "High availability for Redis and Valkey: a replacement for Redis Sentinel";
+
 const AFTER_HELP: &str = "The options of serve and check-config can also be set in the environment \
 (CFGSERVER_NODE_ID for --node-id) and in the file given with --config (node-id = 1). The command line overrides the \
 environment, which overrides the file.";
 
 const COMPLETIONS_HELP: &str = "\
-Where shells look for it (the Debian package has these files):
+To install completions (the Debian package already includes them):
   cfgserver completions bash > /etc/bash_completion.d/cfgserver
   cfgserver completions zsh > /usr/local/share/zsh/site-functions/_cfgserver
   cfgserver completions fish > /etc/fish/completions/cfgserver.fish";
 
 #[derive(Debug, Parser)]
-#[command(name = "cfgserver", version, about, after_help = AFTER_HELP)]
+#[command(name = "cfgserver", version, about = ABOUT, after_help = AFTER_HELP)]
 struct CommandLine {
     #[command(subcommand)]
     verb: CliSubcommand,
@@ -83,93 +85,93 @@ enum CliSubcommand {
     /// Run a node
     #[command(after_help = AFTER_HELP)]
     Serve(Box<Layer>),
-    /// Check the configuration of `serve`, and print it with all defaults
+    /// Validate the `serve` configuration and print it, including defaults
     #[command(after_help = AFTER_HELP)]
     CheckConfig(Box<Layer>),
-    /// Keep the configuration file of a proxy without Sentinel support up to date
+    /// Keep a proxy's configuration file up to date, for proxies without Sentinel support
     #[command(after_help = agent::HELP)]
     Agent(Box<agent::AgentArgs>),
-    /// Keep the replication history of groups on disk, for replicas in other regions
+    /// Store the replication backlog on disk, for replicas in other regions
     #[command(after_help = keeper::HELP)]
     Keeper(Box<keeper::KeeperArgs>),
-    /// Import the groups of a Redis Sentinel, from its file or from the running process
+    /// Import groups from a sentinel.conf or a running Redis Sentinel
     #[command(after_help = import::HELP)]
     Import(Box<import::ImportArgs>),
-    /// Show what needs attention: groups, hosts, pools and nodes
+    /// Show the health of groups, hosts, pools and nodes
     #[command(after_help = tools::status::HELP)]
     Status(Box<QueryArgs<StatusOptions>>),
-    /// Show planned work that is left to do, pause all of it, or let it go on
+    /// Show, pause, resume or cancel maintenance operations
     #[command(after_help = changes::HELP)]
     Changes(Box<changes::ChangesArgs>),
-    /// Give a group another primary
+    /// Promote a replica to be a group's new primary
     #[command(after_help = tools::changes::FAILOVER_HELP)]
     Failover(Box<MutationArgs<FailoverOptions>>),
-    /// Move the primaries away from hosts before a reboot
+    /// Move primaries off hosts before a reboot
     #[command(after_help = tools::changes::DRAIN_HELP)]
     Drain(Box<changes::DrainArgs>),
-    /// Spread the primaries over hosts and zones again
+    /// Rebalance primaries across hosts and zones
     #[command(after_help = tools::changes::BALANCE_HELP)]
     Balance(Box<MutationArgs<BalanceOptions>>),
-    /// Show how far behind each region is, and move primaries from one to the other
+    /// Show replication lag by region, and move primaries between regions
     #[command(after_help = changes::REGION_HELP)]
     Region(Box<changes::RegionArgs>),
     /// Show replication lag and conflicts of joined (active-active) pools
     #[command(after_help = tools::changes::JOINED_HELP)]
     Joined(Box<MutationArgs<tools::changes::JoinedOptions>>),
-    /// Move a primary or slots of a Redis Cluster, replace a node, or bring a lost majority back
+    /// Manage a Redis Cluster: promote replicas, migrate slots, replace nodes, recover a lost majority
     #[command(subcommand, after_help = tools::changes::REDIS_CLUSTER_HELP)]
     RedisCluster(changes::RedisClusterSubcommand),
-    /// End a drain, and give the host its primaries back
+    /// End a drain and move the host's primaries back
     #[command(after_help = tools::changes::DRAIN_HELP)]
     Undrain(Box<MutationArgs<UndrainOptions>>),
-    /// Take a proxy that is gone for good out of the list of proxies
+    /// Remove a decommissioned proxy from the proxy list
     #[command(after_help = tools::changes::FORGET_PROXY_HELP)]
     ForgetProxy(Box<MutationArgs<ForgetProxyOptions>>),
-    /// Show who changed what, when and why, and how long each change of a primary took
+    /// Show the audit log: who changed what, when and why, and how long each failover or switchover took
     #[command(after_help = tools::history::HELP)]
     History(Box<QueryArgs<HistoryOptions>>),
-    /// Show the writes that failovers have lost
+    /// Show writes lost in failovers
     #[command(after_help = tools::lost::HELP)]
     Lost(Box<QueryArgs<LostOptions>>),
-    /// Show where the Redis instances differ in any setting
+    /// Show settings that differ between Redis instances
     #[command(after_help = tools::redis_config::HELP)]
     Config(Box<QueryArgs<ConfigOptions>>),
     /// Show what a fleet file would change
     #[command(after_help = tools::fleet_file::HELP)]
     Plan(Box<QueryArgs<PlanOptions>>),
-    /// Make the cluster as a fleet file says
+    /// Apply a fleet file to the cluster
     #[command(after_help = tools::fleet_file::HELP)]
     Apply(Box<changes::ApplyArgs>),
-    /// Print the servers that give a pool more groups, for the fleet file
+    /// Print the fleet file entries that split a pool into more groups
     #[command(after_help = tools::split::HELP)]
     Split(Box<QueryArgs<SplitOptions>>),
-    /// Print the groups of the cluster as lines of a sentinel.conf, or as a fleet file, without passwords
+    /// Export the groups as a sentinel.conf or a fleet file, without passwords
     #[command(after_help = import::EXPORT_HELP)]
     Export(Box<import::ExportArgs>),
-    /// Write the whole state of the cluster to standard output, with all passwords
+    /// Back up the cluster state, including all passwords, to standard output
     #[command(after_help = backup::HELP)]
     Backup(Box<backup::BackupArgs>),
-    /// Make the data directory of a new cluster from a backup
+    /// Create the data directory of a new cluster from a backup
     #[command(after_help = backup::HELP)]
     Restore(Box<backup::RestoreArgs>),
-    /// Let the last node of a cluster go on alone, when the majority is lost for good
+    /// Turn a surviving node into a single-node cluster after permanently losing the majority
     #[command(after_help = tools::backup::RECOVER_HELP)]
     Recover(RecoverOptions),
-    /// Replace a lost password, with access to the data directory of a running node
+    /// Reset a lost password; requires access to the data directory of a running node
     #[command(after_help = reset_password::HELP)]
     ResetPassword(reset_password::ResetPasswordArgs),
     /// Simulate thousands of Redis instances, for benchmarks and capacity planning
     #[command(after_help = fleet::HELP)]
     Fleet(fleet::FakeFleetArgs),
-    /// Print a script that completes commands and options in a shell
+    /// Print a shell completion script
     #[command(after_help = COMPLETIONS_HELP)]
     Completions {
-        /// The shell
+        /// Shell to generate completions for
         shell: Shell,
     },
-    /// Write the manual pages
+    /// Generate man pages
     Man {
-        /// Folder for the pages; made if it is missing
+        /// Output directory; created if it does not exist
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },

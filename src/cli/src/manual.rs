@@ -20,27 +20,27 @@ const NO_DATE: &str = "\"\"";
 const FILES: &[(&str, &str)] = &[
     (
         "/etc/cfgserver/node.toml",
-        "Options of the node that cfgserver.service runs.",
+        "Configuration of the node run by cfgserver.service.",
     ),
     (
         "/etc/cfgserver/agent.toml",
-        "Configuration of the agent that cfgserver-agent.service runs.",
+        "Configuration of the agent run by cfgserver-agent.service.",
     ),
-    ("/var/lib/cfgserver", "Data of the node."),
-    ("/usr/share/doc/cfgserver", "The whole manual."),
+    ("/var/lib/cfgserver", "The node's data directory."),
+    ("/usr/share/doc/cfgserver", "The full manual."),
 ];
 
 /// Exit codes of `serve`. Other subcommands list theirs in their help text.
 const NODE_EXIT_CODES: &[(&str, &str)] = &[
-    ("0", "Ended on request."),
+    ("0", "Clean shutdown."),
     (
         "1",
         "The node cannot start, or was removed from its cluster. It must not be restarted.",
     ),
-    ("64", "The command line cannot be understood."),
+    ("64", "Invalid command line."),
     (
         "70",
-        "The node met a fault after which it must not continue. It may be restarted.",
+        "The node hit a fatal error. It can be restarted.",
     ),
 ];
 

@@ -22,13 +22,14 @@ const NODE: &str = "node";
 
 #[derive(Debug, Args)]
 pub(super) struct NodesArgs {
-    /// Nodes of the cluster; the first one that answers is asked [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
+    /// Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
     #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node)]
     pub(super) node: Vec<HostPort>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
     #[arg(long, value_name = "NAME", alias = "from-user")]
     pub(super) node_user: Option<String>,
-    /// File with the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in CFGSERVER_NODES_PASSWORD]
+    /// File containing the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in
+    /// CFGSERVER_NODES_PASSWORD]
     #[arg(long, value_name = "FILE", alias = "from-password-file")]
     pub(super) node_password_file: Option<PathBuf>,
     #[command(flatten)]
@@ -200,19 +201,19 @@ fn places(given: Vec<HostPort>, set: Option<String>) -> Result<(Vec<HostPort>, b
 
 #[derive(Debug, Default, Args)]
 pub(super) struct TlsArgs {
-    /// Speak TLS with the nodes
+    /// Use TLS to connect to the nodes
     #[arg(long)]
     tls: bool,
-    /// Certificates of the CAs that are trusted
+    /// Trusted CA certificates
     #[arg(long, value_name = "FILE")]
     tls_ca_cert_file: Option<PathBuf>,
-    /// Certificate to show to nodes that ask for one
+    /// Client certificate, for nodes that require one
     #[arg(long, value_name = "FILE")]
     tls_cert_file: Option<PathBuf>,
-    /// Private key of --tls-cert-file
+    /// Private key for --tls-cert-file
     #[arg(long, value_name = "FILE")]
     tls_key_file: Option<PathBuf>,
-    /// Name that the certificates of the nodes must have [default: any]
+    /// Name required in the nodes' certificates [default: any]
     #[arg(long, value_name = "NAME")]
     tls_name: Option<String>,
 }
@@ -270,14 +271,14 @@ const NAME_BYTES_MAX: usize = 128;
 /// Options of every command that changes something.
 #[derive(Debug, Args)]
 pub(super) struct OperatorArgs {
-    /// Why, for the history
+    /// Reason for the change, recorded in the history
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     reason: Option<String>,
 }
 
 fn reason(text: &str) -> Result<String, String> {
     if text.len() > REASON_BYTES_MAX || text.contains(char::is_control) {
-        return Err(format!("up to {REASON_BYTES_MAX} bytes of text in one line are needed"));
+        return Err(format!("must be a single line of at most {REASON_BYTES_MAX} bytes"));
     }
     Ok(text.to_owned())
 }

@@ -14,14 +14,14 @@ use super::nodes::{OperatorArgs, operator};
 use super::run::print;
 use super::{Invocation, UsageError};
 
-pub(super) const HELP: &str = r#"The command needs access to the data directory of a running node: run it as the user of the node, or as root.
-The new password holds on all nodes at once.
+pub(super) const HELP: &str = r#"This command needs access to the data directory of a running node: run it as the node's user or as root.
+The new password applies to all nodes immediately.
 
-  cfgserver reset-password --data-dir /var/lib/cfgserver                       # makes a password, and prints it once
+  cfgserver reset-password --data-dir /var/lib/cfgserver                       # generate a password and print it once
   cfgserver reset-password --data-dir /var/lib/cfgserver --user operator --password-file new.secret
-  cfgserver reset-password --data-dir /var/lib/cfgserver --user rescue         # a new user may do everything
+  cfgserver reset-password --data-dir /var/lib/cfgserver --user rescue         # a new user gets all permissions
 
-Exit codes: 0 replaced; 1 not replaced, or not known; 64 invalid command line."#;
+Exit codes: 0 password reset; 1 not reset, or outcome unknown; 64 invalid command line."#;
 
 const STANDARD_INPUT: &str = "-";
 
@@ -30,10 +30,10 @@ pub(super) struct ResetPasswordArgs {
     /// Data directory of the node on this machine
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
-    /// Whose password to replace; a user that does not exist is created with all permissions
+    /// User whose password to reset; created with all permissions if it does not exist
     #[arg(long, value_name = "NAME", default_value = UserName::DEFAULT)]
     user: String,
-    /// File with the new password, or - for standard input [default: make one, and print it]
+    /// File containing the new password, or - for standard input [default: generate one and print it]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub(super) fn read(line: ResetPasswordArgs, environment: &[(OsString, OsString)]
     let password = PasswordHash::of(password.bytes());
     Ok(Invocation::tool(move || {
         password_reset::reset_password(&line.data_dir, user.clone(), password, by)?;
-        complain!("The password of user {user} was replaced on all nodes.");
+        complain!("The password of user {user} was reset on all nodes.");
         Ok(print(&made))
     }))
 }

@@ -17,7 +17,7 @@ pub(super) fn take(layer: &mut Layer, founding: &BootstrapMode) -> anyhow::Resul
     let ca = layer.tls_ca_cert_file.take();
     let usual = AuthClients::default_for(ca.as_deref());
     let pair = |(certificate, key), options: &str| {
-        certificate_pair(certificate, key).map_err(|_| anyhow!("{options} belong together: set both"))
+        certificate_pair(certificate, key).map_err(|_| anyhow!("{options} must be set together"))
     };
     let files = TlsFiles {
         server: pair(server, "tls-cert-file and tls-key-file")?,
@@ -31,7 +31,7 @@ pub(super) fn take(layer: &mut Layer, founding: &BootstrapMode) -> anyhow::Resul
         bail!("tls-listen needs a certificate: set tls-cert-file and tls-key-file");
     }
     if files.auth_clients != AuthClients::No && files.ca.is_none() {
-        bail!("tls-auth-clients needs the CA of the clients: set tls-ca-cert-file");
+        bail!("tls-auth-clients needs a CA to verify clients: set tls-ca-cert-file");
     }
     if towards_peers && (files.server.is_none() || files.ca.is_none()) {
         bail!("tls-peers yes needs tls-cert-file, tls-key-file and tls-ca-cert-file");
@@ -42,7 +42,7 @@ pub(super) fn take(layer: &mut Layer, founding: &BootstrapMode) -> anyhow::Resul
         BootstrapMode::Join(_) => false,
     };
     if is_required && !towards_peers && !is_alone {
-        bail!("tls-listen without listen needs tls-peers yes: a plain connection between the nodes is refused",);
+        bail!("tls-listen without listen needs tls-peers yes: plaintext connections between the nodes would be refused",);
     }
     let tls = Tls::load(files.clone())?;
     let expired = tls.expired().into_iter();
@@ -65,7 +65,7 @@ pub(super) fn check_port(
     match (address, other) {
         (Some(address), _) if address.port() == 0 => bail!("{option} needs a port other than 0"),
         (Some(address), Some(other)) if address.port() == other.port() => {
-            bail!("{option} {address} needs another port than {other_option} {other}")
+            bail!("{option} {address} must use a different port from {other_option} {other}")
         }
         _ => Ok(()),
     }
@@ -110,15 +110,15 @@ mod tests {
             (vec![listen], "tls-listen needs a certificate"),
             (vec!["tls-peers = \"yes\""], "tls-peers yes needs tls-cert-file"),
             (vec!["tls-auth-clients = \"yes\""], "set tls-ca-cert-file"),
-            (vec!["tls-cert-file = \"/a\""], "belong together"),
+            (vec!["tls-cert-file = \"/a\""], "must be set together"),
             (vec![listen, &files, "join = \"127.0.0.1:9\""], "needs tls-peers yes"),
             (
                 vec![listen, "listen = \"127.0.0.1:7\"", &files],
-                "needs another port than listen",
+                "must use a different port from listen",
             ),
             (
                 vec![listen, "proxy-listen = \"127.0.0.1:7\"", &files],
-                "needs another port than",
+                "must use a different port from",
             ),
             (
                 vec!["tls-ca-cert-file = \"/does/not/exist\""],

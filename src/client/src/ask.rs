@@ -50,8 +50,8 @@ pub fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Res
 /// Deserializes the JSON document in a reply. An error reply is passed through.
 pub fn parse_document<T: DeserializeOwned>(answer: NodeResult<Reply>) -> anyhow::Result<NodeResult<T>> {
     match answer {
-        Ok(Reply::Bulk(text)) => Ok(Ok(serde_json::from_slice(&text).context("its reply makes no sense")?)),
-        Ok(_) => bail!("its reply makes no sense"),
+        Ok(Reply::Bulk(text)) => Ok(Ok(serde_json::from_slice(&text).context("unexpected reply")?)),
+        Ok(_) => bail!("unexpected reply"),
         Err(refusal) => Ok(Err(refusal)),
     }
 }
@@ -157,7 +157,7 @@ impl NodeClient {
 
     async fn ask(&mut self, words: Vec<Bytes>, limit: Duration) -> anyhow::Result<Reply> {
         let replies = self.query_all(&[words], limit).await?;
-        replies.into_iter().next().context("it sent no reply")
+        replies.into_iter().next().context("no reply")
     }
 
     /// Pipelines requests and returns their replies. Fails if the node rejects any for
@@ -179,7 +179,7 @@ impl NodeClient {
             Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::Loading => bail!(refusal),
             Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::UnknownSubcommand => {
                 let command: Vec<&str> = words.iter().take(2).copied().collect();
-                bail!("its version has no {}: ask a newer node", command.join(" "))
+                bail!("this version does not support {}: use a newer node", command.join(" "))
             }
             answer => Ok(answer),
         }
@@ -206,7 +206,7 @@ impl NodeClient {
             let reply = self.ask(words.clone(), FLEET_TIMEOUT).await;
             match answer(reply.with_context(|| format!("the node at {}", self.address))?) {
                 Ok(Reply::Bulk(text)) => return Ok(Ok(text)),
-                Ok(_) => bail!("the node at {}: its reply makes no sense", self.address),
+                Ok(_) => bail!("the node at {}: unexpected reply", self.address),
                 Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::Loading && clock.now() < until => {
                     clock.sleep_until(clock.now().plus(RETRY_INTERVAL_MS)).await;
                 }

@@ -86,7 +86,7 @@ impl ClusterClient {
                 }
             }
         }
-        let advice = if is_stranger { ": name a node with --node" } else { "" };
+        let advice = if is_stranger { ": specify a node with --node" } else { "" };
         bail!("{}{advice}", faults.join("; "))
     }
 }
@@ -108,12 +108,12 @@ impl ClientCredentials {
         if kind.requires_auth() && self.password.is_some() {
             let of_user = option.replace("password-file", "user");
             return Some(format!(
-                "the node refuses user {user} with this password: name another one with {of_user}"
+                "the node rejected this password for user {user}: specify another user with {of_user}"
             ));
         }
         Some(match kind {
-            _ if kind.requires_auth() => format!("the node asks for a password: {option}"),
-            ErrorReplyKind::WrongPassword => format!("the node refuses user {user} or the password: {option}"),
+            _ if kind.requires_auth() => format!("the node requires a password: {option}"),
+            ErrorReplyKind::WrongPassword => format!("the node rejected user {user} or its password: {option}"),
             ErrorReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
             _ => return None,
         })
@@ -169,8 +169,8 @@ async fn kind_of_redis(link: &mut Link, limit: Duration) -> ReplyError {
     let is_sentinel =
         matches!(replies.as_deref(), Ok([reply]) if check_server_kind(SENTINEL_PROBE_COMMAND, reply).is_ok());
     ReplyError::NotANode(match is_sentinel {
-        true => "a Redis Sentinel replies there",
-        false => "a Redis server replies there",
+        true => "a Redis Sentinel is listening there",
+        false => "a Redis server is listening there",
     })
 }
 
@@ -230,7 +230,7 @@ mod tests {
         let explained = |refusal| login.explain_auth_error(refusal, "--to-password-file");
         assert_eq!(
             explained("NOAUTH Authentication required."),
-            Some("the node asks for a password: --to-password-file".to_owned())
+            Some("the node requires a password: --to-password-file".to_owned())
         );
         let wrong = explained("WRONGPASS invalid username-password pair or user is disabled.");
         assert!(wrong.is_some_and(|text| text.contains("watcher") && text.ends_with("--to-password-file")));

@@ -93,12 +93,12 @@ impl PendingFile {
         if (data.dev(), data.ino()) != self.identity {
             self.installed = true; // another process has written this file: dropping must not remove it
             return Err(io::Error::other(
-                "another process writes this file too: is there a second agent?",
+                "another process is also writing this file: is a second agent running?",
             ));
         }
         fs::rename(&self.path, &self.target).map_err(|error| match error.kind() {
             io::ErrorKind::ResourceBusy => io::Error::other(format!(
-                "{error}: a file that is mounted alone cannot be replaced, mount its folder"
+                "{error}: a file that is mounted on its own cannot be replaced; mount its directory instead"
             )),
             _ => error,
         })?;
@@ -130,8 +130,7 @@ fn copy_permissions(new: &File, old: &Metadata) -> io::Result<()> {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 format!(
-                    "its owner {}:{} would lose access to the file: run this as root or as that user, or make the \
-                     file readable for everyone",
+                    "its owner {}:{} would lose access to the file: run this as root or as that user, or make the file world-readable",
                     old.uid(),
                     old.gid()
                 ),
@@ -158,7 +157,7 @@ fn resolve(file: &Path) -> io::Result<PathBuf> {
             Err(_) => return Ok(path),
         }
     }
-    Err(io::Error::other("too many links"))
+    Err(io::Error::other("too many symbolic links"))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub const NODE_PROBE_COMMAND: &str = "CFG";
 pub const SENTINEL_PROBE_COMMAND: &str = "SENTINEL";
 
 /// Error detail for a server that does not know the CFG command.
-pub(crate) const REDIS_OR_SENTINEL: &str = "a Redis server or a Sentinel replies there";
+pub(crate) const REDIS_OR_SENTINEL: &str = "a Redis server or a Sentinel is listening there";
 
 /// Checks the kind of a server by its reply to the bare command `word`, which only that kind knows.
 /// Other kinds of server may use the same port.
@@ -44,11 +44,11 @@ pub fn check_server_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
         {
             Err(classify_error(text))
         }
-        _ if word == SENTINEL_PROBE_COMMAND => Err(ReplyError::Malformed("another program replies there")),
+        _ if word == SENTINEL_PROBE_COMMAND => Err(ReplyError::Malformed("another program is listening there")),
         Reply::Error(text) if ErrorReplyKind::of(text) == ErrorReplyKind::UnknownCommand => {
             Err(ReplyError::NotANode(REDIS_OR_SENTINEL))
         }
-        _ => Err(ReplyError::NotANode("another program replies there")),
+        _ => Err(ReplyError::NotANode("another program is listening there")),
     }
 }
 
@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
     pub fn name(&self) -> Result<GroupName, ReplyError> {
         let name = self.get("name").and_then(|name| GroupName::new(name).ok());
         name.ok_or(ReplyError::Malformed(
-            "a group has a name that cannot be taken over: 1 to 255 bytes of printable ASCII without space and comma",
+            "a group name cannot be imported: it must be 1 to 255 bytes of printable ASCII without spaces or commas",
         ))
     }
 

@@ -12,7 +12,7 @@ pub fn certificate_pair(
     match (certificate, key) {
         (None, None) => Ok(None),
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
-        _ => Err("tls-cert-file and tls-key-file belong together"),
+        _ => Err("tls-cert-file and tls-key-file must be set together"),
     }
 }
 
@@ -42,9 +42,9 @@ impl TlsOptions {
                 certificate,
                 name: name.unwrap_or_default(),
             })),
-            (true, None) => Err("tls needs tls-ca-cert-file, the CAs that are trusted"),
+            (true, None) => Err("tls needs tls-ca-cert-file (the trusted CAs)"),
             (false, None) if certificate.is_none() && name.is_none() => Ok(None),
-            (false, _) => Err("the options for certificates need tls"),
+            (false, _) => Err("the certificate options require tls"),
         }
     }
 

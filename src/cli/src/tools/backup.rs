@@ -31,23 +31,23 @@ use owner::{OwnershipGuard, is_owned_by_root};
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 
 pub const RECOVER_HELP: &str = "\
-For a cluster that has lost its majority for good. Stop the node that is left, and run this as its user. If several are left,
-take the one with the largest last-applied in CFG NODES.
+Use this when a cluster has permanently lost its majority. Stop the surviving node and run this command as its user. If several nodes
+survive, pick the one with the highest last-applied in CFG NODES.
 
   cfgserver recover --data-dir /var/lib/cfgserver
-  cfgserver serve ...                                        # with the options that the node had
-  redis-cli -p 26379 CFG NODE ADD 4 10.1.0.12:26379          # new nodes, with new ids and empty data directories
+  cfgserver serve ...                                        # with the node's previous options
+  redis-cli -p 26379 CFG NODE ADD 4 10.1.0.12:26379          # add new nodes, with new IDs and empty data directories
 
-What only the lost nodes knew is gone. Never start them with their old data again.
+Changes that only the lost nodes had are gone. Never restart those nodes with their old data.
 
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct RecoverOptions {
-    /// Data directory of the node that is left; the node must be stopped
+    /// Data directory of the surviving node, which must be stopped
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
-    /// Do it without a question
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -61,15 +61,15 @@ const STANDARD_INPUT: &str = "-";
 pub fn back_up(key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let mut out = io::stdout().lock();
     if out.is_terminal() {
-        bail!("a backup is no text: redirect it into a file (cfgserver backup > cluster.backup)");
+        bail!("a backup is binary data: redirect it to a file (cfgserver backup > cluster.backup)");
     }
     // The shell has made the file, perhaps for everyone to read.
     if fstat(&out).is_ok_and(|metadata| FileType::from_raw_mode(metadata.st_mode) == FileType::RegularFile) {
-        fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot close the file to other users")?;
+        fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot restrict the file's permissions")?;
     }
     let file = match block_on(nodes.query_with_timeout(BACKUP_TIMEOUT, &["CFG", "BACKUP"]))? {
         Ok(Reply::Bulk(file)) => file,
-        Ok(_) => bail!("the node's reply makes no sense"),
+        Ok(_) => bail!("unexpected reply from the node"),
         Err(refusal) => bail!(refusal),
     };
     let backup = Backup::read(&file).context("the backup that the node sent")?;
@@ -102,10 +102,10 @@ pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &O
     let mut file = read_file(path).with_context(|| format!("cannot read {name}"))?;
     if sealed::is_sealed(&file) {
         let Some(key) = key else {
-            bail!("{name} is encrypted: give its key with --key-file");
+            bail!("{name} is encrypted: specify its key with --key-file");
         };
         let opened = sealed::open(&file, key);
-        file = opened.with_context(|| format!("{name} was encrypted with another key, or is damaged"))?;
+        file = opened.with_context(|| format!("{name} was encrypted with a different key, or is corrupt"))?;
     }
     let backup = Backup::read(&file).with_context(|| format!("{name} cannot be restored"))?;
     let described = described(&backup);
@@ -118,14 +118,14 @@ pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &O
     drop(owner);
     let of_root = match is_owned_by_root(dir) {
         true => format!(
-            "It belongs to root. If the node runs as another user: chown -R USER {}\n",
+            "The directory is owned by root. If the node runs as another user: chown -R USER {}\n",
             shell::path(dir)
         ),
         false => String::new(),
     };
     say(&format!(
-        "{described}\n{} has it now. Start the node with --data-dir {} --node-id {id}; it is a cluster of one, and planned work is \
-         paused.\nNever start a node of the former cluster with its old data again.\n{of_root}",
+        "{described}\nRestored to {}. Start the node with --data-dir {} --node-id {id}; it is a single-node cluster, and \
+         maintenance is paused.\nNever restart a node of the old cluster with its old data.\n{of_root}",
         dir.display(),
         shell::path(dir)
     ));
@@ -141,7 +141,7 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
         File::open(path)?.take(limit).read_to_end(&mut file)?;
     }
     if file.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other("it is larger than any backup"));
+        return Err(io::Error::other("the file is too large to be a backup"));
     }
     Ok(file)
 }
@@ -151,25 +151,25 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 pub fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
     let dir = &options.data_dir;
     if !fs::exists(dir.join("CFGSERVER"))? {
-        bail!("{} is no data directory of cfgserver", dir.display());
+        bail!("{} is not a cfgserver data directory", dir.display());
     }
     let _owner = OwnershipGuard(dir);
     let store = RocksStore::open(dir, &random::hex::<16>()?)?;
     let survivor =
-        consensus::inspect_survivor(&store).with_context(|| format!("{} cannot go on alone", dir.display()))?;
+        consensus::inspect_survivor(&store).with_context(|| format!("cannot recover from {}", dir.display()))?;
     if survivor.lost.is_empty() {
         say(&format!(
-            "Node {} is a cluster of one already: start it.\n",
+            "Node {} is already a single-node cluster: start it.\n",
             survivor.node
         ));
         return Ok(EXIT_OK);
     }
     say(&warning(&survivor));
-    if !options.yes && !confirm("Go on with this node alone?")? {
+    if !options.yes && !confirm("Continue with only this node?")? {
         return Ok(EXIT_FAILED);
     }
     consensus::force_single_node(&store, Clock::start().wall())?;
-    say(&format!("Start node {} with the options that it had.\n", survivor.node));
+    say(&format!("Start node {} with its previous options.\n", survivor.node));
     Ok(EXIT_OK)
 }
 
@@ -180,9 +180,9 @@ fn warning(survivor: &Survivor) -> String {
         .map(|(id, address)| format!("node {id} ({address})"))
         .collect();
     format!(
-        "Node {} knows {}, and becomes a cluster of one.\nLost: {}, and every change that only these knew. \
-         Never start them with their old data again: two clusters would promote replicas of the same groups.\n\
-         Kept: {} that may never have been confirmed.\n",
+        "Node {} has {} and will become a single-node cluster.\nLost: {}, and any changes that only those nodes had. Never \
+         restart them with their old data: two clusters would promote replicas of the same groups.\nKept: {} that may never \
+         have been confirmed.\n",
         survivor.node,
         count(survivor.groups as u64, "group"),
         lost.join(", "),

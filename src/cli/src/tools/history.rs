@@ -13,20 +13,20 @@ use clap::Args;
 
 pub const HELP: &str = "\
 Examples:
-  cfgserver history                       # the last changes, the latest at the end
-  cfgserver history orders-17             # those of a group, a pool or a user
-  cfgserver history node-3                # those of a node
-  cfgserver history cluster               # zones, and settings that all nodes share
-  cfgserver history --before 48211        # earlier ones
+  cfgserver history                       # recent changes, newest last
+  cfgserver history orders-17             # changes to a group, pool or user
+  cfgserver history node-3                # changes to a node
+  cfgserver history cluster               # changes to zones and cluster-wide settings
+  cfgserver history --before 48211        # older changes
 
-Exit codes: 0 printed, 1 refused or no node answered, 64 invalid command line.";
+Exit codes: 0 printed, 1 refused or no node responded, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct HistoryOptions {
-    /// Only changes of this group, pool, user or node, of defaults, or of cluster
+    /// Only changes to this group, pool, user or node, or to `defaults` or `cluster`
     #[arg(value_name = "OBJECT")]
     object: Option<String>,
-    /// Number of changes [default: 20]
+    /// Number of changes to show [default: 20]
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Only changes before this revision
@@ -68,12 +68,12 @@ fn request(options: &HistoryOptions) -> Vec<String> {
 
 fn text(reply: &Reply) -> anyhow::Result<String> {
     Ok(match reply {
-        Reply::Array(lines) if lines.is_empty() => "No change is recorded.\n".to_owned(),
+        Reply::Array(lines) if lines.is_empty() => "No changes recorded.\n".to_owned(),
         Reply::Array(lines) => {
             let lines = lines.iter().filter_map(Reply::as_text);
             lines.map(|line| format!("{line}\n")).collect()
         }
         Reply::Bulk(_) => format!("{}\n", reply.as_text().unwrap_or_default()),
-        _ => bail!("its reply makes no sense"),
+        _ => bail!("unexpected reply"),
     })
 }

@@ -22,21 +22,21 @@ use keys::{keys, lines, without_expired};
 use serde_json::Value;
 
 const JOINED_TIMEOUT: Duration = Duration::from_secs(1);
-const JOINED_WARNING: &str = "do not replay what a failover has lost into a joined pool: writes that had reached the other \
-                              region are back already, and counters would double";
+const JOINED_WARNING: &str = "do not replay writes lost in a failover into a joined pool: those that reached the other region \
+    have already been restored, so counters would be incremented twice";
 
 pub const HELP: &str = "\
 Examples:
-  cfgserver lost                                     # what each failover has lost
-  cfgserver lost orders-17                           # the keys, if a node has saved the commands (--lost-writes-dir)
-  cfgserver lost orders-17 --commands > lost.resp    # the commands of the last failover
-  redis-cli -h 10.0.0.7 --pipe < lost.resp           # write them again: look at them first, newer values may stand there
+  cfgserver lost                                     # show what was lost in each failover
+  cfgserver lost orders-17                           # list the keys, if a node saved the commands (--lost-writes-dir)
+  cfgserver lost orders-17 --commands > lost.resp    # export the commands lost in the last failover
+  redis-cli -h 10.0.0.7 --pipe < lost.resp           # replay them; review them first, as they may overwrite newer values
 
-Exit codes: 0 printed, 1 refused, or the commands are not there, 64 invalid command line.";
+Exit codes: 0 printed, 1 refused or commands not available, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct LostOptions {
-    /// Only this group, with the keys
+    /// Show only this group, including the affected keys
     #[arg(value_name = "GROUP")]
     group: Option<String>,
     /// Show every key
@@ -45,7 +45,7 @@ pub struct LostOptions {
     /// Print JSON
     #[arg(long, conflicts_with = "commands")]
     json: bool,
-    /// Print the commands that the last failover of the group has lost, for redis-cli --pipe
+    /// Print the commands lost in the group's last failover, for redis-cli --pipe
     #[arg(long, requires = "group")]
     commands: bool,
 }
@@ -97,9 +97,9 @@ fn outdated_line(lost: &SupersededWrites) -> String {
     let fault = if fault.is_empty() {
         String::new()
     } else {
-        format!("; not all: {fault}")
+        format!("; incomplete: {fault}")
     };
-    format!("{writes} lost against the other region, saved by keeper {keeper} in {file}{fault}")
+    format!("{writes} lost in conflicts against the other region, saved by keeper {keeper} in {file}{fault}")
 }
 
 fn say_outdated(all: &[SupersededWrites]) -> u8 {
@@ -117,8 +117,8 @@ async fn saved(nodes: &ClusterClient, report: &Value) -> anyhow::Result<Option<V
     };
     let place = report["node-address"]
         .as_str()
-        .context("the node that has saved them has left the cluster")?;
-    let place: HostPort = place.parse().context("the node that has saved them has no address")?;
+        .context("the node that saved them has left the cluster")?;
+    let place: HostPort = place.parse().context("the node that saved them has no address")?;
     let mut node = NodeClient::connect_only(&nodes.login, &place).await?;
     let mut commands = Vec::new();
     loop {
@@ -141,10 +141,10 @@ async fn commands(nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8
     let Some(commands) = saved(nodes, last).await? else {
         match last["keeper"].as_str().zip(last["keeper-file"].as_str()) {
             Some((keeper, file)) => complain!(
-                "cfgserver: {}; keeper {keeper} has saved the commands on its host, in {file}",
+                "cfgserver: {}; keeper {keeper} saved the commands on its host, in {file}",
                 loss(last)
             ),
-            None => complain!("cfgserver: {}; no commands are saved", loss(last)),
+            None => complain!("cfgserver: {}; no commands were saved", loss(last)),
         }
         return Ok(EXIT_FAILED);
     };
@@ -175,7 +175,7 @@ async fn json(
 
 async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8> {
     if reports.is_empty() {
-        say_sanitized("No lost writes are known. What only a former primary had is known once that is back.\n");
+        say_sanitized("No lost writes are known. Writes that only an old primary had are detected when it comes back.\n");
     }
     let mut code = EXIT_OK;
     for report in reports {

@@ -24,25 +24,25 @@ use crate::tools::status::{Column, ColumnAlign, table};
 
 pub const HELP: &str = "\
 Examples:
-  cfgserver config                # every setting that is not the same on all instances
-  cfgserver config 'maxmemory*'   # only these
-  cfgserver config --list         # the settings that a fleet file can have, with their values
+  cfgserver config                # show every setting that differs between instances
+  cfgserver config 'maxmemory*'   # show only matching settings
+  cfgserver config --list         # list the settings allowed in a fleet file, with their possible values
 
-Passwords are compared and never shown.
+Passwords are compared but never shown.
 
-Exit codes: 0 the instances were compared, 1 no node or no instance answered, 64 invalid command line.";
+Exit codes: 0 the instances were compared, 1 no node or no instance responded, 64 invalid command line.";
 
 const SILENT_SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct ConfigOptions {
-    /// Only settings whose names match, as CONFIG GET of Redis takes it [default: all]
+    /// Only settings whose names match this pattern, as in CONFIG GET [default: all]
     #[arg(value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Print all that the node replies, as JSON
+    /// Print the node's full reply as JSON
     #[arg(long)]
     json: bool,
-    /// List the settings that a fleet file can have, with their values; asks no node
+    /// List the settings allowed in a fleet file and their possible values, without contacting a node
     #[arg(long, conflicts_with_all = ["pattern", "json"])]
     list: bool,
 }
@@ -117,7 +117,7 @@ pub fn show(config: &FleetConfig) -> String {
         0,
     );
     text.push_str(&format!(
-        "{} the same on all {}; port, dir and others that must differ are left out.\n",
+        "{} the same on all {}; port, dir and other per-instance settings are ignored.\n",
         count_are(config.same, "setting"),
         count(config.instances, "instance")
     ));
@@ -193,7 +193,7 @@ maxmemory  12800mb               398
            16gb                    2  10.1.0.4:6407 10.2.0.4:6407 (sigma-server067)
 save       3600 1 300 100        399
            (empty)                 1  10.1.0.9:6411 (orders-17)
-212 settings are the same on all 400 instances; port, dir and others that must differ are left out.
+212 settings are the same on all 400 instances; port, dir and other per-instance settings are ignored.
 ";
         assert_eq!(show(&config), expected);
     }

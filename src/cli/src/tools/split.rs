@@ -15,24 +15,25 @@ use servers::{SplitServerEntry, more_servers};
 
 pub const HELP: &str = "\
 Examples:
-  cfgserver split sigma                       # twice as many servers; fill in their addresses, then cfgserver plan FILE
-  cfgserver split sigma --server server007    # only this one has grown too large
+  cfgserver split sigma                       # double the servers; fill in their addresses, then run cfgserver plan FILE
+  cfgserver split sigma --server server007    # split only a server that has grown too large
   cfgserver split sigma --instances 10.1.0.21:6401,10.1.0.21:6402,10.2.0.21:6401,10.2.0.21:6402
 
-Nothing changes yet: the lines belong into the fleet file. Apply it, and the new servers take their keys along.
+This command changes nothing. Add its output to the fleet file and apply the file; the keys then move to the new servers.
+
 Exit codes: 0 printed, 1 refused, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct SplitOptions {
     #[arg(value_name = "POOL")]
     pool: String,
-    /// How many times as many groups there are to be
+    /// Factor by which to multiply the number of groups
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u64).range(2..=16))]
     times: u64,
     /// Split only this server
     #[arg(long, value_name = "SERVER")]
     server: Option<String>,
-    /// The instances of the new groups, empty and running: first one for each group, then the next one for each
+    /// Empty, running instances for the new groups, assigned round-robin
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     instances: Vec<Address>,
 }
@@ -61,16 +62,16 @@ fn lines(options: &SplitOptions, servers: &[SplitServerEntry]) -> Result<String,
     if !given.is_empty() && !given.len().is_multiple_of(new) {
         let given = given.len();
         return Err(format!(
-            "{new} new groups cannot have {given} instances: give each the same number"
+            "{given} instances cannot be divided evenly among {new} new groups"
         ));
     }
     let (pool, is_known) = (&options.pool, servers.iter().any(|server| server.is_existing));
     let how = if is_known {
-        "in place of the lines that they have now"
+        "replacing their current lines"
     } else {
-        "behind the others"
+        "after the existing ones"
     };
-    let mut text = format!("# Put these servers into [pools.{pool}], {how}. Then: cfgserver plan FILE\n");
+    let mut text = format!("# Add these servers to [pools.{pool}], {how}. Then: cfgserver plan FILE\n");
     let mut place = 0;
     for server in servers {
         let weight = match server.weight {

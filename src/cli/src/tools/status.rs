@@ -24,31 +24,31 @@ pub use show::show;
 
 pub const HELP: &str = "\
 Examples:
-  cfgserver status             # what needs attention, pools and zones
-  cfgserver status hosts       # every host, those that are down first
+  cfgserver status             # overview: problems, pools and zones
+  cfgserver status hosts       # every host, starting with those that are down
   cfgserver status pools       # every pool
   cfgserver status replicas    # every replica, by replication lag
-  cfgserver status one-copy    # groups that cannot fail over or have no primary, and why
-  cfgserver status one-place   # groups whose instances all stand on one host, or in one zone
-  cfgserver status proxies     # every proxy, and whether it follows
-  cfgserver status unused      # instances that belong to no group any more
-  cfgserver status nodes       # also groups, zones and regions
-  cfgserver status orders-17   # all about one group, or one Redis Cluster
-  cfgserver status 10.1.0.7    # the same of a pool, a host, a zone, a region, an instance or a proxy
+  cfgserver status one-copy    # groups with no healthy replica or no primary, and why
+  cfgserver status one-place   # groups whose instances are all on one host or in one zone
+  cfgserver status proxies     # every proxy, and whether it is up to date
+  cfgserver status unused      # instances that no longer belong to any group
+  cfgserver status nodes       # every node; likewise groups, zones and regions
+  cfgserver status orders-17   # details of a group or Redis Cluster
+  cfgserver status 10.1.0.7    # details of a pool, host, zone, region, instance or proxy
 
-A group wins over other things of its name.
+If a name is ambiguous, the group takes precedence.
 
-Exit codes: 0 all is well, 2 something needs attention, 1 no node answered, 64 invalid command line.";
+Exit codes: 0 healthy, 2 something needs attention, 1 no node responded, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct StatusOptions {
-    /// What to show: a view, or the name of a group, pool, host, zone or region [default: what needs attention]
+    /// A view, or the name of a group, pool, host, zone or region [default: the overview]
     #[arg(value_name = "VIEW|NAME")]
     pub about: Option<StatusView>,
     /// Show every row and every name
     #[arg(long)]
     pub full: bool,
-    /// Print all that the node replies, as JSON
+    /// Print the node's full reply as JSON
     #[arg(long)]
     pub json: bool,
 }

@@ -21,7 +21,7 @@ impl Drop for OwnershipGuard<'_> {
         if let Err(error) = hand_over(self.0) {
             let dir = self.0.display();
             complain!(
-                "Some files in {dir} belong to root ({error}). Give them to the user of the node: chown -R USER {}",
+                "Some files in {dir} are owned by root ({error}). Change their owner to the node's user: chown -R USER {}",
                 shell::path(self.0)
             );
         }

@@ -60,7 +60,7 @@ pub fn drain(
         if options.check {
             return Ok(EXIT_OK);
         }
-        if !is_confirmed(options.yes, "drain", "Drain it?")? {
+        if !is_confirmed(options.yes, "drain", "Start the drain?")? {
             return Ok(EXIT_FAILED);
         }
         send_change::<DrainPlan>(operator, nodes, &words).await?;
@@ -114,7 +114,7 @@ async fn wait_until_ready(
         if rows.iter().all(|row| row.phase == DrainPhase::Ready) {
             if plan.moves > 0 {
                 let pause = unless_zero(pause_ms, |ms| format!(", longest pause {}", format_duration(ms)));
-                let follow = |some| format!(", {}", count_with_verb(some, "proxy", ["follows", "follow"]));
+                let follow = |some| format!(", {}", count_with_verb(some, "proxy", ["is up to date", "are up to date"]));
                 let proxies = unless_zero(plan.proxies, follow);
                 say(&format!("{time}  {moved} moved{pause}{proxies}\n"));
             }
@@ -123,7 +123,7 @@ async fn wait_until_ready(
                 .map(|row| until(row.until_ms, clock.wall()))
                 .unwrap_or_default();
             say(&format!(
-                "{time}  {hosts} may be rebooted, {end}. The drain ends when its instances are back in sync.\n"
+                "{time}  {hosts} can be rebooted, {end}. The drain ends when its instances are back in sync.\n"
             ));
             return Ok(EXIT_OK);
         }
@@ -136,16 +136,16 @@ async fn wait_until_ready(
         if !held.is_empty() {
             drop(bar);
             for why in held.iter().flat_map(|row| &row.waits) {
-                nodes.print_error(&format!("cfgserver: held: {why}"));
+                nodes.print_error(&format!("cfgserver: blocked: {why}"));
             }
             nodes.print_error(&format!(
-                "{hosts} must not be rebooted yet. The drain goes on by itself: cfgserver changes --watch"
+                "{hosts} must not be rebooted yet. The drain continues in the background: cfgserver changes --watch"
             ));
             if held.iter().any(|row| row.waits_for_proxy()) {
-                complain!("To go on without a proxy: the same command with --ignore-proxy ADDRESS");
+                complain!("To continue without waiting for a proxy, repeat the command with --ignore-proxy ADDRESS");
             }
             for host in given {
-                nodes.print_error(&format!("To end it: cfgserver undrain {}", shell::operand(host)));
+                nodes.print_error(&format!("To end the drain: cfgserver undrain {}", shell::operand(host)));
             }
             return Ok(EXIT_PENDING);
         }
@@ -196,7 +196,7 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
             };
             if row.waits_ms >= UNDRAIN_TIMEOUT_MS {
                 for why in &row.waits {
-                    nodes.print_error(&format!("cfgserver: held: {why}"));
+                    nodes.print_error(&format!("cfgserver: blocked: {why}"));
                 }
                 nodes.print_error(&format!(
                     "To leave the primaries where they are: cfgserver undrain {host} --forget"

@@ -25,29 +25,30 @@ const REPLICA_CONNECT_TIMEOUT_MS: DurationMs = 2_000;
 const FAILOVER_START_TIMEOUT_MS: DurationMs = 2_000;
 
 pub const FAILOVER_HELP: &str = "\
-Gives a group another primary. While the present one is well, no write is lost. Otherwise it says what may be lost, and asks.
+Promotes a replica to be the group's new primary. If the current primary is healthy, this is a switchover and no writes are lost.
+Otherwise the command shows what may be lost and asks for confirmation.
 
   cfgserver failover orders-1 --check
   cfgserver failover orders-1
   cfgserver failover orders-1 --to 10.0.0.7:6379
 
-Exit codes: 0 the group has another primary, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 the group has a new primary, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct FailoverOptions {
-    /// The group
+    /// Group name
     #[arg(value_name = "GROUP")]
     group: String,
-    /// The new primary [default: the best replica]
+    /// Replica to promote [default: the best replica]
     #[arg(long, value_name = "HOST:PORT")]
     to: Option<String>,
-    /// Also take a replica with stale data or none; with --to, any reachable member
+    /// Allow a replica with stale or no data; with --to, any reachable member
     #[arg(long)]
     allow_old_data: bool,
-    /// Show what would happen, and do nothing
+    /// Dry run: show what would happen
     #[arg(long)]
     check: bool,
-    /// Fail over without a question, also where writes may be lost
+    /// Skip the confirmation prompt, even if writes may be lost
     #[arg(long)]
     yes: bool,
 }
@@ -71,7 +72,7 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &ClusterC
         let why = match options.switchover_blocker(&group) {
             Some(why) => why,
             None if options.check => {
-                say(&format!("{}: no write is lost.\n", change(&group, target)));
+                say(&format!("{}: no writes will be lost.\n", change(&group, target)));
                 return Ok(EXIT_OK);
             }
             None => match coordinate(operator, nodes, &[&words[..], &["COORDINATED"], &to].concat()).await? {
@@ -87,7 +88,7 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &ClusterC
         if options.check {
             return Ok(EXIT_OK);
         }
-        if !is_confirmed(options.yes, "failover", "Fail over all the same?")? {
+        if !is_confirmed(options.yes, "failover", "Fail over anyway?")? {
             return Ok(EXIT_FAILED);
         }
         let old: &[&str] = if options.allow_old_data {
@@ -107,7 +108,7 @@ impl FailoverOptions {
         match group.instances.iter().find(|row| is_at(row, to)) {
             // A recorded primary that has become a replica may be promoted again. The nodes check that.
             Some(row) if row.is_primary && !self.allow_old_data => {
-                Err(CommandRefused(format!("{to} is the primary of {} already", group.name)))
+                Err(CommandRefused(format!("{to} is already the primary of {}", group.name)))
             }
             Some(row) => Ok(Some(row)),
             None => {
@@ -118,7 +119,7 @@ impl FailoverOptions {
                     _ => replicas.join(", "),
                 };
                 Err(CommandRefused(format!(
-                    "{to} is no replica of {}, which has {known}",
+                    "{to} is not a replica of {} (replicas: {known})",
                     group.name
                 )))
             }
@@ -128,10 +129,10 @@ impl FailoverOptions {
     /// Returns why a lossless switchover is impossible, or `None` if the primary can hand over.
     fn switchover_blocker(&self, group: &GroupStatus) -> Option<String> {
         if self.allow_old_data {
-            return Some("a replica that was away lacks what was written since".to_owned());
+            return Some("a replica that was disconnected is missing the writes made since then".to_owned());
         }
         let Some(primary) = group.instances.iter().find(|row| row.is_primary) else {
-            return Some("the node does not see its primary".to_owned());
+            return Some("the node cannot see the group's primary".to_owned());
         };
         if primary.state == InstanceState::Up && group.condition.health != GroupHealth::NoPrimary {
             return None;
@@ -178,7 +179,7 @@ fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result
     };
     let reasons: Vec<String> = rows.iter().map(why).collect();
     let reasons = if reasons.is_empty() {
-        "it has none".to_owned()
+        "the group has no replicas".to_owned()
     } else {
         reasons.join("; ")
     };
@@ -204,11 +205,11 @@ fn loss(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     match behind {
         Some(bytes) if bytes > 0 => {
             format!(
-                "Writes may be lost: the replica lacked {} when both were seen last.",
+                "Writes may be lost: the replica lagged by {} when both were last seen.",
                 data_size(bytes)
             )
         }
-        _ => "What the primary has written last may be lost.".to_owned(),
+        _ => "The primary's most recent writes may be lost.".to_owned(),
     }
 }
 
@@ -261,13 +262,13 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
                 let why = why
                     .map(|why| format!(": {}", strip_error_code(why)))
                     .unwrap_or_default();
-                nodes.print_error(&format!("cfgserver: {now} stays the primary of {}{why}", group.name));
+                nodes.print_error(&format!("cfgserver: {now} remains the primary of {}{why}", group.name));
                 return Ok(EXIT_FAILED);
             }
         }
         if passed_ms >= FAILOVER_TIMEOUT_MS {
             nodes.print_error(&format!(
-                "cfgserver: not done after {}: cfgserver status {}",
+                "cfgserver: not finished after {}: cfgserver status {}",
                 format_duration(FAILOVER_TIMEOUT_MS),
                 shell::operand(&group.name)
             ));

@@ -28,47 +28,46 @@ const STALL_TIMEOUT_MS: DurationMs = 20_000;
 const KEEPER_REPORT_DELAY: Duration = Duration::from_millis(2_500);
 
 pub const JOINED_HELP: &str = "\
-Joined pools have the same data in two regions, and clients write in both. The fleet file joins them.
-They are not for locks, queues or unique numbers. See docs/joined-pools.md.
+Joined (active-active) pools hold the same data in two regions and accept writes in both. They are defined in the fleet file. Do not use
+them for locks, queues or unique IDs. See docs/multi-region/active-active.md.
 
-  cfgserver joined                          # how far behind each is
-  cfgserver joined carts                    # with the last conflicts, and the keys that are not settled
-  cfgserver joined carts --flush            # deletes all keys in both regions
-  cfgserver joined carts-bj --check         # before it is joined: counts the commands that do not fit
-  cfgserver joined carts --compare          # compares all keys now
-  cfgserver region switch nj --pool carts   # nj decides from now on
+  cfgserver joined                          # show the replication lag of all joined pools
+  cfgserver joined carts                    # also show recent conflicts and unsettled keys
+  cfgserver joined carts --flush            # delete all keys in both regions
+  cfgserver joined carts-bj --check         # before joining a pool: count unsupported commands
+  cfgserver joined carts --compare          # compare all keys now
+  cfgserver region switch nj --pool carts   # make nj the authoritative region
 
-Exit codes: 0 both regions are level, or --big has copied its keys, 2 something is left to do, 1 refused or failed,
-64 invalid command line.";
+Exit codes: 0 both regions are in sync (or --big has copied its keys), 2 operations pending, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("order").args(["check", "compare", "big", "fill", "flush"]).requires("name"))]
 pub struct JoinedOptions {
-    /// The name of the [joined] section; with --check also a pool [default: all]
+    /// Name of the [joined] section or, with --check, of a pool [default: all]
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Read the writes of a minute, and count those that do not fit joined pools
+    /// Sample writes for a minute, and count those that joined pools do not support
     #[arg(long)]
     check: bool,
-    /// With --check: read for this time, such as 10s or 5m
+    /// With --check: how long to sample, such as 10s or 5m
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg, requires = "check")]
     for_ms: Option<DurationMs>,
     /// Compare all keys now, and copy those that differ
     #[arg(long)]
     compare: bool,
-    /// Copy the big keys that are not settled; each blocks both primaries while it is copied
+    /// Copy big unsettled keys; each blocks both primaries while it is copied
     #[arg(long)]
     big: bool,
-    /// Replace the keys of this pool in the servers where no region is known to have all data
+    /// Replace this pool's keys on servers where neither region is known to have all the data
     #[arg(long, value_name = "POOL")]
     fill: Option<String>,
     /// Delete all keys in both regions
     #[arg(long)]
     flush: bool,
-    /// With --big, --fill and --flush: go on without a question
+    /// Skip the confirmation prompt of --big, --fill and --flush
     #[arg(long)]
     yes: bool,
-    /// Print it as JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -110,11 +109,11 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &ClusterClien
                 if before.report.undecided.is_empty() {
                     return Ok(report_refusal(
                         nodes,
-                        &format!("no server of {name} waits for a decision"),
+                        &format!("no server of {name} is waiting for a decision"),
                     ));
                 }
                 let question = format!(
-                    "Replace the keys of {pool} in {}?",
+                    "Replace the keys of {pool} on {}?",
                     count(before.report.undecided.len() as u64, "server")
                 );
                 if !is_confirmed(options.yes, "--fill", &question)? {
@@ -174,7 +173,8 @@ async fn flush(
     say_document(options.json, &status.joined, || match is_done {
         true => format!("Flushed {one} and {other}.\n"),
         false => format!(
-            "Not all servers of {name} were flushed. That needs a running relay for each, in a keeper of 0.5.0 or later, and FLUSHDB on both primaries.\n"
+            "Not all servers of {name} were flushed. Each needs a running relay, in a keeper of version 0.5.0 or later, and \
+             FLUSHDB must be allowed on both primaries.\n"
         ),
     })?;
     Ok(if is_done { EXIT_OK } else { EXIT_PENDING })
@@ -269,7 +269,7 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
     let behind = |row: &JoinedRow| match &row.report {
         _ if row.stopped() > 0 => format!("{} of {} stopped", row.stopped(), row.pairs),
         report if report.starting > 0 => "starting".to_owned(),
-        report if report.filling > 0 => "filling".to_owned(),
+        report if report.filling > 0 => "initial sync".to_owned(),
         report if report.behind_bytes > 0 => format!(
             "{}, {}",
             format_duration(report.behind_ms),
@@ -289,8 +289,8 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
         (Some(at), 0) => {
             let result = match (row.report.unsettled, row.report.skipped) {
                 (0, 0) => "all keys equal".to_owned(),
-                (0, skipped) => format!("{} skipped, the others equal", count(skipped, "key")),
-                _ => "some keys not settled".to_owned(),
+                (0, skipped) => format!("{} skipped, the rest equal", count(skipped, "key")),
+                _ => "some keys unsettled".to_owned(),
             };
             format!("{result}, {} ago", format_duration(now.0.saturating_sub(at.0)))
         }
@@ -298,13 +298,13 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
     };
     let columns: [Column<'_, JoinedRow>; 7] = [
         ("JOINED", ColumnAlign::Left, &|row| row.name.clone()),
-        ("DECIDES", ColumnAlign::Left, &decides),
+        ("AUTHORITATIVE", ColumnAlign::Left, &decides),
         ("OTHER", ColumnAlign::Left, &|row| row.regions[1].clone()),
-        ("BEHIND", ColumnAlign::Left, &behind),
+        ("LAG", ColumnAlign::Left, &behind),
         ("CONFLICTS TODAY", ColumnAlign::Right, &|row| {
             row.report.conflicts_today.to_string()
         }),
-        ("NOT SETTLED", ColumnAlign::Right, &|row| {
+        ("UNSETTLED", ColumnAlign::Right, &|row| {
             row.report.unsettled.to_string()
         }),
         ("COMPARED", ColumnAlign::Left, &compared),
@@ -314,7 +314,7 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
 
 fn show(rows: &[JoinedRow], has_details: bool, now: Timestamp) -> String {
     if rows.is_empty() {
-        return "No pools are joined. The fleet file joins them: [joined.NAME] with pools = [\"ONE\", \"OTHER\"].\n"
+        return "No pools are joined. To join two pools, add to the fleet file: [joined.NAME] with pools = [\"ONE\", \"OTHER\"].\n"
             .to_owned();
     }
     let mut text = joined_table(rows, now);
@@ -336,12 +336,12 @@ fn show(rows: &[JoinedRow], has_details: bool, now: Timestamp) -> String {
 fn details(row: &JoinedRow) -> String {
     let (report, mut text) = (&row.report, String::new());
     if let Some(why) = &report.no_copies {
-        _ = writeln!(text, "\nNot settled: {why}");
+        _ = writeln!(text, "\nUnsettled: {why}");
     }
     for (title, examples) in [
         ("Differed", &report.differing),
-        ("Not settled", &report.held_keys),
-        ("Last conflicts", &report.recent),
+        ("Unsettled", &report.held_keys),
+        ("Recent conflicts", &report.recent),
     ] {
         if !examples.is_empty() {
             _ = writeln!(text, "\n{title}");
@@ -352,7 +352,7 @@ fn details(row: &JoinedRow) -> String {
     }
     for (title, counts) in [
         ("Conflicts by command", &report.conflicts),
-        ("Not passed on", &report.unfit),
+        ("Not replicated", &report.unfit),
     ] {
         let counts = Vec::from_iter(counts.iter().map(|(name, number)| format!("{name} {number}")));
         if !counts.is_empty() {
@@ -363,7 +363,7 @@ fn details(row: &JoinedRow) -> String {
     if lost > 0 {
         _ = writeln!(
             text,
-            "\n{} lost against the other region: cfgserver lost",
+            "\n{} lost in conflicts against the other region: cfgserver lost",
             count(lost, "write")
         );
     }
@@ -377,7 +377,7 @@ async fn check(options: &JoinedOptions, name: &str, operator: &Operator, nodes: 
     if !options.json {
         let groups = begun.check.map_or(0, |check| check.groups.len() as u64);
         say_sanitized(&format!(
-            "Reading the writes of {} for {}.\n",
+            "Sampling the writes of {} for {}.\n",
             count(groups, "group"),
             format_duration(ms)
         ));
@@ -386,7 +386,7 @@ async fn check(options: &JoinedOptions, name: &str, operator: &Operator, nodes: 
     let check = ask(nodes, None)
         .await?
         .check
-        .context("the result of the check is gone")?;
+        .context("the result of the check is no longer available")?;
     say_document(options.json, &check, || show_check(&check))?;
     let fits = check
         .groups
@@ -399,7 +399,7 @@ fn show_check(check: &StreamCheckReport) -> String {
     let (mut unfit, groups) = (BTreeMap::new(), || check.groups.values());
     groups().for_each(|group| add_counts(&mut unfit, &group.unfit));
     let (writes, others) = (groups().map(|group| group.writes).sum(), unfit.values().sum::<u64>());
-    let mut text = format!("{} read, of which {others} do not fit.\n", count(writes, "write"));
+    let mut text = format!("{} sampled, {others} unsupported.\n", count(writes, "write"));
     for (what, number) in unfit {
         _ = writeln!(text, "! {number:>9}  {what}");
     }
@@ -408,11 +408,11 @@ fn show_check(check: &StreamCheckReport) -> String {
         let groups = count(1 + unread.count() as u64, "group");
         _ = writeln!(
             text,
-            "! {groups} not read, such as {first}: a keeper must run in the region of the primary."
+            "! {groups} not sampled, such as {first}: a keeper must run in the primary's region."
         );
     }
-    text + "Redis does not show which writes were locks with a time to live (SET NX PX), or SPOP.\n\
-            Valkey does not show EXPIRE with a time in the past, or HINCRBY in a hash with field TTLs. Neither fits.\n"
+    text + "Not detectable on Redis: locks with a TTL (SET NX PX), and SPOP.\nNot detectable on Valkey: EXPIRE with a time in \
+        the past, and HINCRBY in a hash with field TTLs. All of these are unsupported.\n"
 }
 
 #[cfg(test)]

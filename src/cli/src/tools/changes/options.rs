@@ -34,34 +34,35 @@ pub enum ChangesOutput {
 
 /// Parses a duration argument such as `30m` into milliseconds.
 pub fn parse_duration_arg(text: &str) -> Result<DurationMs, String> {
-    parse_duration(text).ok_or_else(|| "a number and s, m, h or d is needed, such as 30m".to_owned())
+    parse_duration(text).ok_or_else(|| "expected a number followed by s, m, h or d, such as 30m".to_owned())
 }
 
 pub const FORGET_PROXY_HELP: &str = "\
-A proxy whose agent is silent runs on with the addresses that it has. So it needs attention, and no primary that it uses moves by
-plan. Take it out when it is gone for good. A proxy that is still there is back with the next report of its agent.
+A proxy whose agent is unreachable keeps running with its last known addresses. It is therefore reported as a problem, and maintenance
+does not move the primaries that it uses. Remove the proxy once it is permanently gone. If it still exists, it reappears with its agent's
+next report.
 
   cfgserver status proxies
   cfgserver forget-proxy 10.1.9.4:22121
 
-Exit codes: 0 forgotten, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 removed, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct ForgetProxyOptions {
-    /// Address of the proxy, as `cfgserver status proxies` shows it
+    /// Proxy address, as shown by `cfgserver status proxies`
     #[arg(value_name = "ADDRESS")]
     pub(super) address: String,
 }
 
 pub const DRAIN_HELP: &str = "\
-Moves all primaries away from hosts, without losing writes, and returns when the hosts may be rebooted. The drain ends by
-itself when the instances are back in sync; then the hosts get their primaries back.
+A drain moves all primaries off the hosts without losing writes, and returns when the hosts can be rebooted. It ends automatically once
+their instances are back in sync, and the primaries then move back.
 
   cfgserver drain 10.1.0.7 --check
   cfgserver drain 10.1.0.7 --for 1h --reason \"kernel update\" --yes
   cfgserver undrain 10.1.0.7 --wait
 
-Exit codes: 0 the hosts may be rebooted, 2 held: they must not be rebooted yet, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 the hosts can be rebooted, 2 blocked (do not reboot them yet), 1 refused or failed, 64 invalid command line.";
 
 /// The hosts of a drain.
 #[derive(Debug, Args)]
@@ -69,32 +70,32 @@ pub struct DrainedHosts {
     /// IP addresses of the hosts, or host names of their instances
     #[arg(value_name = "HOST", required = true)]
     pub(super) hosts: Vec<String>,
-    /// When the hosts are expected back, such as 30m or 1h; after that, status complains
+    /// Expected duration of the drain, such as 30m or 1h; after that, status reports it as overdue
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg, required_unless_present = "check")]
     pub(super) for_ms: Option<DurationMs>,
 }
 
 #[derive(Debug, Args)]
 pub struct DrainOptions {
-    /// Show what speaks against it and what it costs, and do nothing
+    /// Dry run: show blockers and impact
     #[arg(long)]
     pub(super) check: bool,
-    /// Move the primaries that can move; the hosts must not be rebooted then
+    /// Move as many primaries as possible; the hosts must not be rebooted in that case
     #[arg(long)]
     pub(super) partly: bool,
-    /// Accept that instances copy all their data when they are back
+    /// Accept that instances will need a full resync when they come back
     #[arg(long)]
     pub(super) full_copies: bool,
-    /// Accept that primaries before Redis 6.2 lose their last writes
+    /// Accept that primaries older than Redis 6.2 lose their most recent writes
     #[arg(long)]
     pub(super) allow_write_loss: bool,
-    /// Do not wait until this proxy follows; may be repeated
+    /// Do not wait for this proxy to pick up the change; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     pub(super) ignore_proxy: Vec<String>,
-    /// Drain without a question
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
-    /// With --check: print it as JSON
+    /// With --check: print the plan as JSON
     #[arg(long, requires = "check")]
     pub(super) json: bool,
 }
@@ -104,7 +105,7 @@ pub struct UndrainOptions {
     /// IP address of the host, or a host name of its instances
     #[arg(value_name = "HOST")]
     pub(super) host: String,
-    /// Wait until the host has its primaries back
+    /// Wait until the primaries have moved back to the host
     #[arg(long)]
     pub(super) wait: bool,
     /// Leave the primaries where they are now
@@ -113,23 +114,23 @@ pub struct UndrainOptions {
 }
 
 pub const BALANCE_HELP: &str = "\
-After failovers some hosts have more primaries than others. This moves the fewest primaries after which no other move would even
-them out further, by switches that lose no write. It decides once: later failovers change nothing about it.
+Failovers can leave some hosts with more primaries than others. This command evens them out with as few switchovers as possible, without
+losing writes. The plan is computed once: later failovers do not change it.
 
   cfgserver balance --check
   cfgserver balance --reason \"after the outage\" --yes
 
-Exit codes: 0 primaries are spread, 2 some are left to move, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 balanced, 2 moves pending, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct BalanceOptions {
-    /// Show which primaries would move, and do nothing
+    /// Dry run: show which primaries would move
     #[arg(long)]
     pub(super) check: bool,
-    /// Leave the primaries that have not moved where they are
+    /// Cancel the remaining moves
     #[arg(long, conflicts_with = "check")]
     pub(super) cancel: bool,
-    /// Move them without a question
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
     /// Print the plan as JSON
@@ -139,7 +140,7 @@ pub struct BalanceOptions {
 
 #[derive(Debug, Args)]
 pub struct SwitchOptions {
-    /// The region that gets the primaries
+    /// Region to move the primaries to
     #[arg(value_name = "REGION")]
     pub(super) to: String,
     #[command(flatten)]
@@ -154,13 +155,13 @@ pub struct MoveOptions {
     /// Only this group; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(super) group: Vec<String>,
-    /// Show what would move and what speaks against it, and do nothing
+    /// Dry run: show what would move, and any blockers
     #[arg(long)]
     pub(super) check: bool,
-    /// Move the groups that can move, and leave the others
+    /// Move the groups that can be moved, and skip the rest
     #[arg(long)]
     pub(super) partly: bool,
-    /// Move them without a question
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
     /// Print the plan as JSON
@@ -170,13 +171,13 @@ pub struct MoveOptions {
 
 #[derive(Debug, Args)]
 pub struct TakeoverOptions {
-    /// The region that takes over
+    /// Region that takes over
     #[arg(value_name = "REGION")]
     pub(super) to: String,
-    /// The region that is lost: takes over without a question
+    /// Region that was lost; naming it skips the confirmation prompt
     #[arg(long, value_name = "REGION")]
     pub(super) lost: Option<String>,
-    /// Show what would be lost, and do nothing
+    /// Dry run: show what would be lost
     #[arg(long)]
     pub(super) check: bool,
     /// Print the plan as JSON

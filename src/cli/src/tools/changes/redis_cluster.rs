@@ -28,32 +28,32 @@ const RESULT_TIMEOUT_MS: DurationMs = 3_000;
 
 pub const REDIS_CLUSTER_HELP: &str = "\
 Examples:
-  cfgserver redis-cluster promote 10.2.0.4:7001                      # this replica becomes the primary; no write is lost
-  cfgserver redis-cluster promote 10.2.0.4:7001 --force              # its primary is dead, and Redis does not elect it
-  cfgserver redis-cluster replace 10.2.0.4:7001 --by 10.2.0.9:7001   # a spare takes the place of a node, dead or alive
-  cfgserver redis-cluster takeover carts                             # most primaries are dead
-  cfgserver redis-cluster takeover carts --at 10.4.0.1:7001,...      # all nodes have new addresses
-  cfgserver redis-cluster close carts                                # slots are open
-  cfgserver redis-cluster reshard carts --check                      # what it takes to make the shards even
-  cfgserver redis-cluster reshard carts --rate 20mb                  # at most 20 MiB a second
-  cfgserver redis-cluster abandon 10.2.0.4:7001                      # this primary of a cache is lost with its replicas
-  cfgserver redis-cluster forget 10.2.0.4:7001                       # this dead node does not come back
-  cfgserver redis-cluster release 10.2.0.4:7001                      # this former node is needed elsewhere
+  cfgserver redis-cluster promote 10.2.0.4:7001                      # promote this replica without losing writes
+  cfgserver redis-cluster promote 10.2.0.4:7001 --force              # if its primary is down and Redis does not elect it
+  cfgserver redis-cluster replace 10.2.0.4:7001 --by 10.2.0.9:7001   # replace a running or dead node with a spare
+  cfgserver redis-cluster takeover carts                             # recover after losing most primaries
+  cfgserver redis-cluster takeover carts --at 10.4.0.1:7001,...      # recover after all node addresses have changed
+  cfgserver redis-cluster close carts                                # close open slots
+  cfgserver redis-cluster reshard carts --check                      # show what it would take to balance the shards
+  cfgserver redis-cluster reshard carts --rate 20mb                  # migrate at most 20 MiB per second
+  cfgserver redis-cluster abandon 10.2.0.4:7001                      # for a cache that has lost this primary and its replicas
+  cfgserver redis-cluster forget 10.2.0.4:7001                       # remove a dead node that will not come back
+  cfgserver redis-cluster release 10.2.0.4:7001                      # free a former node for use elsewhere
 
-cfgserver status NAME shows a Redis Cluster; drain and balance move its primaries as those of groups.
-The number of its shards and replicas stands in the fleet file.
+Use cfgserver status NAME to inspect a Redis Cluster. The drain and balance commands move its primaries just as they do for groups. The
+number of shards and replicas is set in the fleet file.
 
-Exit codes: 0 done, 2 something is left, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 done, 2 operations pending, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Default, Args)]
 struct ClusterOperationFlags {
-    /// Show what would happen, and do nothing
+    /// Dry run: show what would happen
     #[arg(long)]
     check: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
-    /// End when the work has begun
+    /// Exit as soon as the operation has started
     #[arg(long)]
     no_wait: bool,
     /// Print the plan as JSON
@@ -63,10 +63,10 @@ struct ClusterOperationFlags {
 
 #[derive(Debug, Args)]
 pub struct PromoteOptions {
-    /// The replica
+    /// Replica to promote
     #[arg(value_name = "HOST:PORT")]
     replica: Address,
-    /// Also if its primary is dead. Writes that only that primary had are lost
+    /// Promote even if the primary is down. Writes that were not replicated are lost
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -75,10 +75,10 @@ pub struct PromoteOptions {
 
 #[derive(Debug, Args)]
 pub struct ReplaceOptions {
-    /// The node. One that runs is emptied, and becomes a spare
+    /// Node to replace. If it is running, it is emptied and becomes a spare
     #[arg(value_name = "HOST:PORT")]
     old: Address,
-    /// The empty instance that takes its place [default: the best of the spares]
+    /// Empty instance to replace it with [default: the best spare]
     #[arg(long, value_name = "HOST:PORT")]
     by: Option<Address>,
     #[command(flatten)]
@@ -87,10 +87,10 @@ pub struct ReplaceOptions {
 
 #[derive(Debug, Args)]
 pub struct ClusterTakeoverOptions {
-    /// The Redis Cluster
+    /// Name of the Redis Cluster
     #[arg(value_name = "NAME")]
     name: String,
-    /// Where its nodes are now, if they have new addresses
+    /// New addresses of its nodes, if they have changed
     #[arg(long, value_name = "HOST:PORT[,...]", value_delimiter = ',')]
     at: Vec<Address>,
     #[command(flatten)]
@@ -99,10 +99,10 @@ pub struct ClusterTakeoverOptions {
 
 #[derive(Debug, Args)]
 pub struct CloseOptions {
-    /// The Redis Cluster
+    /// Name of the Redis Cluster
     #[arg(value_name = "NAME")]
     name: String,
-    /// Of keys that two nodes have, the copies on this one stay; the others are deleted
+    /// For keys that exist on two nodes, keep the copy on this node and delete the other
     #[arg(long, value_name = "HOST:PORT")]
     keep: Option<Address>,
     #[command(flatten)]
@@ -117,13 +117,13 @@ enum ReshardMetric {
 
 #[derive(Debug, Args)]
 pub struct ReshardOptions {
-    /// The Redis Cluster
+    /// Name of the Redis Cluster
     #[arg(value_name = "NAME")]
     name: String,
-    /// What the shards are to have alike. Load is known where the servers have cluster-slot-stats-enabled
+    /// Metric to balance the shards by; load requires cluster-slot-stats-enabled on the servers
     #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
     by: ReshardMetric,
-    /// Migrate at most so many bytes a second, key by key [default: migration-rate of the fleet file]
+    /// Migrate key by key, at up to this many bytes per second [default: migration-rate in the fleet file]
     #[arg(long, value_name = "SIZE")]
     rate: Option<MigrationRate>,
     /// Migrate key by key, even if the servers can migrate atomically
@@ -135,7 +135,7 @@ pub struct ReshardOptions {
 
 #[derive(Debug, Args)]
 pub struct AbandonOptions {
-    /// The dead primary of the shard
+    /// Dead primary of the shard
     #[arg(value_name = "HOST:PORT")]
     primary: Address,
     #[command(flatten)]
@@ -144,7 +144,7 @@ pub struct AbandonOptions {
 
 #[derive(Debug, Args)]
 pub struct ForgetNodeOptions {
-    /// The node; or the Redis Cluster, for all its dead nodes without slots
+    /// Node to remove, or a Redis Cluster name to remove all its dead nodes without slots
     #[arg(value_name = "HOST:PORT|NAME")]
     subject: String,
     #[command(flatten)]
@@ -153,7 +153,7 @@ pub struct ForgetNodeOptions {
 
 #[derive(Debug, Args)]
 pub struct ReleaseOptions {
-    /// The spare
+    /// Spare to release
     #[arg(value_name = "HOST:PORT")]
     spare: Address,
     #[command(flatten)]
@@ -195,7 +195,7 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
             let is_old = |row: &ClusterNodeRow| row.id == plan.node || plan.node.is_empty() && row.address == old;
             !status.instances.iter().any(is_old)
         },
-        done: format!("{old} is replaced"),
+        done: format!("{old} has been replaced"),
     };
     run_command(nodes, work.run(operator, nodes))
 }
@@ -223,7 +223,7 @@ fn is_confirmed_by_name(asking: &ClusterOperationFlags, verb: &str, plan: &Clust
     if !asking.yes && !stdin().is_terminal() {
         bail!(NeedsOption(format!("redis-cluster {verb} needs --yes")));
     }
-    let question = "Type the name of the Redis Cluster to go on: ";
+    let question = "Type the name of the Redis Cluster to continue: ";
     Ok(asking.yes || confirm_with(question, |answer| answer == plan.name)?)
 }
 
@@ -251,7 +251,7 @@ pub fn forget_node(options: &ForgetNodeOptions, operator: &Operator, nodes: &Clu
     let work = ClusterOperation {
         args: vec!["FORGET", &options.subject],
         asking: &options.asking,
-        confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster forget", "Go on?"),
+        confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster forget", "Continue?"),
         is_done: &|status, plan| status.instances.iter().all(|row| row.id != plan.node),
         done: "forgotten".to_owned(),
     };
@@ -329,7 +329,7 @@ pub(crate) async fn wait_for_shape(nodes: &ClusterClient, name: &str, json: bool
         },
         confirm: &|_| Ok(true),
         is_done: &has_moved_slots,
-        done: format!("redis cluster {name} has its shards and replicas"),
+        done: format!("redis cluster {name} has the requested shards and replicas"),
     };
     let plan = ClusterPlan {
         name: name.to_owned(),
@@ -391,9 +391,9 @@ impl ClusterOperation<'_> {
                     drop(progress);
                     row.waits
                         .iter()
-                        .for_each(|why| nodes.print_error(&format!("cfgserver: held: {why}")));
+                        .for_each(|why| nodes.print_error(&format!("cfgserver: blocked: {why}")));
                     nodes.print_error(&format!(
-                        "It goes on by itself. To end it: cfgserver changes cancel {}",
+                        "The operation continues in the background. To cancel it: cfgserver changes cancel {}",
                         shell::operand(name)
                     ));
                     return Ok(EXIT_PENDING);
@@ -427,7 +427,7 @@ impl ClusterOperation<'_> {
             }
             if clock.now().since(worked_at) >= RESULT_TIMEOUT_MS {
                 nodes.print_error(&format!(
-                    "cfgserver: the work has ended without its result: cfgserver status {}",
+                    "cfgserver: the operation ended without the expected result: cfgserver status {}",
                     shell::operand(name)
                 ));
                 return Ok(EXIT_PENDING);

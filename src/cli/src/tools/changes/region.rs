@@ -65,7 +65,7 @@ fn move_primaries(
         if !plan.stays.is_empty() && !options.partly && plan.taken_back == 0 {
             return Ok(report_refusal(
                 nodes,
-                "some groups cannot move. To switch the others: --partly",
+                "some groups cannot move. To switch over the others: --partly",
             ));
         }
         if plan.does_nothing() {
@@ -77,7 +77,7 @@ fn move_primaries(
         if !is_confirmed(
             options.yes,
             command,
-            if plan.moves > 0 { "Move them?" } else { "Go on?" },
+            if plan.moves > 0 { "Move them?" } else { "Continue?" },
         )? {
             return Ok(EXIT_FAILED);
         }
@@ -94,7 +94,7 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
             Some(lost) => lost.clone(),
             None => match other_region(nodes, &options.to).await? {
                 Some(lost) => lost,
-                None => return Ok(report_refusal(nodes, "name the lost region: --lost REGION")),
+                None => return Ok(report_refusal(nodes, "specify the lost region: --lost REGION")),
             },
         };
         let words = ["CFG", "REGION", "TAKEOVER", &options.to, "LOST", &lost];
@@ -103,8 +103,8 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
             Err(error) if error.downcast_ref().is_some_and(lacks_leader) => {
                 let code = report_refusal(nodes, &error.to_string());
                 nodes.print_error(&format!(
-                    "If most nodes are lost for good: cfgserver recover on one node of {}, start it, cfgserver changes resume, \
-                     and this command again.",
+                    "If most nodes are permanently lost: run cfgserver recover on one node in {}, start that node, run \
+                     cfgserver changes resume, and repeat this command.",
                     options.to
                 ));
                 return Ok(code);
@@ -134,7 +134,7 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
                     shell::option("--lost", &lost)
                 )));
             }
-            if !confirm_with("Type the name of the lost region to go on: ", |answer| answer == lost)? {
+            if !confirm_with("Type the name of the lost region to continue: ", |answer| answer == lost)? {
                 return Ok(EXIT_FAILED);
             }
         }
@@ -268,10 +268,11 @@ pub(super) async fn wait_until_moved(nodes: &ClusterClient, json: bool, all: u64
 
 fn held(nodes: &ClusterClient, row: &BalanceRow) -> u8 {
     for why in &row.waits {
-        nodes.print_error(&format!("cfgserver: held: {why}"));
+        nodes.print_error(&format!("cfgserver: blocked: {why}"));
     }
     nodes.print_error(
-        "It goes on by itself: cfgserver changes --watch\nTo leave the rest where it is: cfgserver balance --cancel",
+        "The operation continues in the background: cfgserver changes --watch\nTo cancel the remaining moves: cfgserver \
+         balance --cancel",
     );
     EXIT_PENDING
 }

@@ -88,10 +88,10 @@ async fn may_act(nodes: &ClusterClient) -> anyhow::Result<bool> {
         return Ok(true);
     };
     say(&format!(
-        "Nodes of another cluster act on the instances: {others}. They stop as soon as this cluster acts; those of versions \
-         before 0.3.0 do not: stop them first.\n"
+        "Nodes of another cluster are managing the instances: {others}. They will stop as soon as this cluster takes over, \
+         unless they are older than 0.3.0: stop those first.\n"
     ));
-    Ok(!io::stdin().is_terminal() || confirm("Let this cluster act instead?")?)
+    Ok(!io::stdin().is_terminal() || confirm("Let this cluster take over?")?)
 }
 
 /// Sends a mutating command whose reply carries no JSON document. Returns the exit code.

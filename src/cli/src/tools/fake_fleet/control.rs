@@ -16,13 +16,13 @@ use crate::tools::fake_fleet::state::{FaultAction, RoleFilter};
 const HELP: &[&str] = &[
     "FLEET <subcommand>. Subcommands are:",
     "KILL <primaries|replicas|all> [A-B]",
-    "    End these instances in groups A to B, or in all groups. Returns how many instances changed.",
+    "    Kill these instances in groups A to B, or in all groups. Returns how many instances changed.",
     "HANG <primaries|replicas|all> [A-B]",
     "    Keep the connections of these instances open, but stop replying.",
     "REVIVE <primaries|replicas|all> [A-B] [EMPTY]",
-    "    Continue hung instances, and restart killed ones in their old role, with their old data or EMPTY.",
+    "    Resume hung instances, and restart killed ones in their old role, with their old data or EMPTY.",
     "REFUSE <primaries|replicas|all> [A-B]",
-    "    Refuse CONFIG SET on these instances. ACCEPT ends that.",
+    "    Refuse CONFIG SET on these instances. ACCEPT undoes this.",
     "STATUS",
     "    Number of instances that are up, hung or killed, of groups with one primary, and of healthy groups.",
     "STATS [RESET]",
@@ -94,7 +94,7 @@ fn action(verb: &str, selection: &str, rest: &[&str]) -> Result<FaultCommand, St
         ["EMPTY"] => (None, true),
         [range] => (Some(*range), false),
         [range, "EMPTY"] => (Some(*range), true),
-        _ => return Err("ERR too many words. Try FLEET HELP.".to_owned()),
+        _ => return Err("ERR too many arguments. Try FLEET HELP.".to_owned()),
     };
     let action = match (verb, is_empty) {
         ("KILL", false) => FaultAction::Kill,

@@ -15,19 +15,19 @@ pub struct FakeFleetLayout {
     /// Number of replicas in each group
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     pub replicas: u32,
-    /// Make Redis Clusters with this many groups as their shards
+    /// Simulate Redis Clusters with this many groups as shards
     #[arg(long, value_name = "COUNT")]
     pub shards: Option<u32>,
     /// Number of the first group
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub first_group: u32,
-    /// Second part of the primaries' addresses, 127.NETWORK.x.y
+    /// Second octet of the primaries' addresses, 127.NETWORK.x.y
     #[arg(long, value_name = "NETWORK", default_value_t = 100)]
     pub network: u8,
     /// Port of every instance
     #[arg(long, value_name = "PORT", default_value_t = 7000)]
     pub port: u16,
-    /// Number of groups that share their addresses, at ports from PORT on
+    /// Number of groups that share the same IP addresses, on consecutive ports starting at PORT
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     pub per_host: u16,
     /// Prefix of the group names PREFIX-00000, PREFIX-00001, ...
@@ -48,7 +48,7 @@ impl FakeFleetLayout {
         let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         let named = 1..=Self::PREFIX_BYTES_MAX;
         Err(match () {
-            () if self.groups == 0 => "a fleet has at least one group".to_owned(),
+            () if self.groups == 0 => "a fleet needs at least one group".to_owned(),
             () if last > u64::from(Self::GROUPS_MAX) => format!(
                 "the last group would have number {}, and the largest possible number is {}",
                 last - 1,
@@ -56,20 +56,20 @@ impl FakeFleetLayout {
             ),
             // There are more members than networks from `network` on.
             () if self.replicas > most => {
-                format!("with network {} a group has at most {most} replicas", self.network)
+                format!("with network {} a group can have at most {most} replicas", self.network)
             }
             () if self.shards.is_some_and(|shards| {
                 !(1..=Self::SHARDS_MAX).contains(&shards) || !self.groups.is_multiple_of(shards)
             }) =>
             {
                 format!(
-                    "a Redis Cluster has 1 to {} shards, and the groups must be a multiple of that",
+                    "a Redis Cluster must have 1 to {} shards, and the number of groups must be a multiple of that",
                     Self::SHARDS_MAX
                 )
             }
             () if self.port == 0 => "the port must be 1 to 65535".to_owned(),
             () if self.per_host == 0 || self.port.checked_add(self.per_host - 1).is_none() => {
-                "a host has at least one group, and no port is above 65535".to_owned()
+                "a host needs at least one group, and ports must not exceed 65535".to_owned()
             }
             () if !named.contains(&self.prefix.len()) || !self.prefix.bytes().all(letter) => {
                 "the prefix must be 1 to 64 letters, digits, '-', '_' or '.'".to_owned()
@@ -175,7 +175,7 @@ pub(super) mod tests {
         let mut beyond = layout(FakeFleetLayout::GROUPS_MAX, 1);
         beyond.first_group = 1;
         refused(beyond, "number 64000, and the largest possible number is 63999");
-        refused(layout(1, 156), "with network 100 a group has at most 155 replicas");
+        refused(layout(1, 156), "with network 100 a group can have at most 155 replicas");
         let named = |prefix: &str| FakeFleetLayout {
             prefix: prefix.to_owned(),
             ..layout(1, 1)

@@ -45,7 +45,7 @@ pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClien
                     Some(RolloutStage::Stopped { .. }) => return Ok(EXIT_PENDING),
                     Some(_) if report.paused => {
                         nodes.print_error(
-                            "cfgserver: planned work is paused, and the roll-out waits: cfgserver changes resume",
+                            "cfgserver: maintenance is paused, so the rollout is on hold: cfgserver changes resume",
                         );
                         return Ok(EXIT_PENDING);
                     }
@@ -63,7 +63,7 @@ pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClien
 
 async fn ask(node: &mut NodeClient) -> anyhow::Result<SettingsReport> {
     let report = node
-        .query_document(request(["CFG", "ROLLOUT"]), "the node's roll-out")
+        .query_document(request(["CFG", "ROLLOUT"]), "the node's rollout")
         .await?;
     report.map_err(|refusal| anyhow::anyhow!(refusal))
 }
@@ -93,27 +93,27 @@ fn event(report: &SettingsReport) -> Option<String> {
 
 fn for_people(report: &SettingsReport) -> Option<String> {
     let done = format!(
-        "{} of {} have their settings",
+        "{} of {} up to date",
         report.as_wanted,
         count(report.instances, "instance")
     );
     Some(match &report.rollout.as_ref()?.stage {
         RolloutStage::Begun => return None,
-        RolloutStage::First(first) => format!("{} comes first", first.group),
+        RolloutStage::First(first) => format!("Updating {} first", first.group),
         RolloutStage::Soaking { first, .. } => {
             format!(
-                "{} has its settings; the others follow in {}",
+                "{} is up to date; the other groups follow in {}",
                 first.group,
                 format_duration(report.soak_left_ms)
             )
         }
-        RolloutStage::Rest => "The others follow".to_owned(),
+        RolloutStage::Rest => "Updating the other groups".to_owned(),
         RolloutStage::Stopped {
             group,
             instance,
             reason,
         } => {
-            format!("STOPPED  {instance} ({group}) {reason}\n{done}. Correct the cause, and apply again.")
+            format!("STOPPED  {instance} ({group}) {reason}\n{done}. Fix the cause and apply again.")
         }
         RolloutStage::Done => done,
     })
@@ -124,14 +124,14 @@ fn ended(report: &SettingsReport, json: bool) -> u8 {
         for left in &report.left_alone {
             let (reason, first) = (&left.reason, left.examples.first().map_or("", String::as_str));
             complain!(
-                "cfgserver: {} left alone, such as {first}: {reason}",
+                "cfgserver: {} skipped, such as {first}: {reason}",
                 count(left.instances, "instance")
             );
         }
         if let Some(first) = report.unsaved.first() {
             let number = count(report.unsaved.len() as u64, "instance");
             complain!(
-                "cfgserver: {number} would lose settings at a restart, such as {first}: CONFIG REWRITE failed there"
+                "cfgserver: {number} would lose settings on restart, such as {first}: CONFIG REWRITE failed there"
             );
         }
     }

@@ -65,7 +65,7 @@ pub fn import_files(
             }
             Err(error) if are_named => return Err(error),
             Err(error) => notes.push(format!(
-                "no cluster was asked ({error:#}): every server has a new group"
+                "no cluster was queried ({error:#}): every server gets a new group"
             )),
         }
         known.hosts = resolve(&proxies).await;
@@ -75,7 +75,7 @@ pub fn import_files(
         for note in &notes {
             complain!("cfgserver: {note}");
         }
-        say("# What is not about routing stays in the proxies' own files: listen, timeout and the like.\n");
+        say("# Settings unrelated to routing, such as listen and timeout, stay in the proxies' own files.\n");
         say(&to_toml(&imported.fleet));
         let is_empty = imported.fleet.pools.is_empty() && imported.fleet.groups.is_empty();
         Ok(if is_empty { EXIT_FAILED } else { EXIT_OK })
@@ -86,7 +86,7 @@ pub fn import_files(
 /// lack of permission.
 async fn primaries(node: &mut NodeClient) -> Option<BTreeSet<Address>> {
     let groups = node.query(&["CFG", "GROUPS"], FLEET_TIMEOUT).await.ok()?.ok()?;
-    let groups = list(&groups, "CFG GROUPS is no list").ok()?;
+    let groups = list(&groups, "CFG GROUPS did not return a list").ok()?;
     groups
         .iter()
         .map(|group| Fields::parse(group).ok()?.address())
@@ -150,7 +150,7 @@ async fn ask(address: Address, login: &ClientCredentials) -> Option<ServerInfoRe
     let facts = match replies.as_deref() {
         Ok([Reply::Bulk(info) | Reply::Verbatim(info)]) => parse_info(info).map_err(|error| error.to_string()),
         Ok([Reply::Error(text)]) => Err(text.to_string()),
-        Ok(_) => Err("it sends no INFO".to_owned()),
+        Ok(_) => Err("unexpected reply to INFO".to_owned()),
         Err(error) => Err(error.to_string()),
     };
     Some(match facts {
@@ -175,14 +175,14 @@ fn sentinel_groups(path: &Path) -> anyhow::Result<(Fleet, Vec<String>)> {
     let name = path.display();
     let refused = source.refused.iter();
     let mut notes: Vec<String> = refused
-        .map(|group| format!("{name}: group {} is left out", group.name))
+        .map(|group| format!("{name}: group {} was skipped", group.name))
         .collect();
     let mut fleet = Fleet::default();
     for wanted in source.groups {
         match group(&wanted, &mut notes) {
             Some(group) => _ = fleet.groups.insert(wanted.name, group),
             None => notes.push(format!(
-                "{name}: group {} is left out: its primary has a host name",
+                "{name}: group {} was skipped: its primary has a host name",
                 wanted.name
             )),
         }
@@ -217,7 +217,7 @@ fn group(wanted: &SentinelGroup, notes: &mut Vec<String>) -> Option<FleetGroup> 
         match setting {
             Some(setting) => settings.push(setting),
             None => notes.push(format!(
-                "group {}: {option} is not taken over: add it to the file",
+                "group {}: {option} was not imported: add it to the file",
                 wanted.name
             )),
         }

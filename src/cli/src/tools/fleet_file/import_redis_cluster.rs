@@ -24,7 +24,7 @@ const SEEDS: usize = 3;
 pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &ClientCredentials) -> anyhow::Result<u8> {
     block_on(async {
         let view = ask(node, login).await.with_context(|| node.to_string())?;
-        ensure!(view.knows_slots(), "{node} is in no Redis Cluster that has slots");
+        ensure!(view.knows_slots(), "{node} is not part of a Redis Cluster with assigned slots");
         // On different hosts, as far as there are any.
         let mut hosts: BTreeSet<_> = view.own.address.map(|address| address.ip).into_iter().collect();
         let others = view.others.values().filter(|line| line.failing == FailureFlag::No);
@@ -57,8 +57,8 @@ async fn ask(node: &HostPort, login: &ClientCredentials) -> anyhow::Result<Clust
         .await?
         .first()
     {
-        Some(Reply::Error(why)) if why.starts_with("NOAUTH") => bail!("it asks for a login: --auth-pass-file FILE"),
-        Some(Reply::Error(why)) => bail!("it refuses CLUSTER NODES: {why}"),
+        Some(Reply::Error(why)) if why.starts_with("NOAUTH") => bail!("authentication required: --auth-pass-file FILE"),
+        Some(Reply::Error(why)) => bail!("CLUSTER NODES failed: {why}"),
         reply => Ok(parse_cluster_nodes(reply.and_then(Reply::as_text).unwrap_or_default())?),
     }
 }

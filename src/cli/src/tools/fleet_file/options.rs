@@ -20,47 +20,47 @@ The file describes the pools that proxies route by, and the groups behind them:
     { name = \"server002\", group = \"orders-3\" },
   ]
 
-All files of a fleet are given together. What was changed since the last apply by others is listed, and left alone.
+Pass all of a fleet's files together. Changes made by others since the last apply are listed but not reverted.
 
-Exit codes: 0 nothing is left to do, 2 something is left, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 nothing pending, 2 changes pending, 1 refused or failed, 64 invalid command line.";
 
 /// The files, and how they are compared with the fleet.
 #[derive(Debug, Default, Args)]
 pub struct PlanOptions {
-    /// All files of the fleet
+    /// All of the fleet's files
     #[arg(value_name = "FILE", required = true)]
     pub(super) files: Vec<PathBuf>,
-    /// Refuse if something that the plan touches has changed after this revision
+    /// Refuse if anything affected by the plan has changed since this revision
     #[arg(long, value_name = "N")]
     pub(super) revision: Option<Revision>,
     /// Only this pool with its groups, this group, or `settings`; may be repeated
     #[arg(long, value_name = "POOL|GROUP|settings")]
     pub(super) only: Vec<String>,
-    /// Remove this number of pools and groups, which an earlier file had and the present one has not
+    /// Remove pools and groups that are no longer in the file; COUNT must match their number
     #[arg(long, value_name = "COUNT")]
     pub(super) prune: Option<u64>,
-    /// The keys of this pool may be lost: it is a cache; may be repeated
+    /// Accept that this pool, such as a cache, may lose keys; may be repeated
     #[arg(long, value_name = "POOL", value_parser = |name: &str| PoolName::new(name))]
     pub(super) allow_key_moves: Vec<PoolName>,
-    /// Apply the file also where something was changed since the last apply
+    /// Overwrite changes made since the last apply
     #[arg(long)]
     pub(super) overwrite: bool,
-    /// This instance may lose its data when it joins a group; may be repeated
+    /// Allow this instance to lose its data when it joins a group; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     pub(super) discard_data: Vec<Address>,
-    /// Keys that a split group has and another server should have stay in both halves
+    /// When splitting a group, keep keys that belong to another server in both halves
     #[arg(long)]
     pub(super) keep_foreign_keys: bool,
-    /// A split waits for this proxy no more: you know that it does not use the pool, or is gone; may be repeated
+    /// Do not let a split wait for this proxy, because it is gone or does not use the pool; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     pub(super) ignore_proxy: Vec<String>,
-    /// The keys of this pool are replaced when it is joined with another one; may be repeated
+    /// When joining pools, replace this pool's keys in the initial sync; may be repeated
     #[arg(long, value_name = "POOL", value_parser = |name: &str| PoolName::new(name))]
     pub(super) fill: Vec<PoolName>,
-    /// Apply an earlier file, which another one has replaced since
+    /// Allow applying an older file that has since been superseded
     #[arg(long)]
     pub(super) allow_revert: bool,
-    /// Let the nodes manage groups although Sentinels watch them: both replace primaries then, perhaps by different ones
+    /// Manage groups even if Sentinels still monitor them; both then perform failovers, and may promote different replicas
     #[arg(long)]
     pub(super) beside_sentinels: bool,
     /// Show every change
@@ -74,13 +74,13 @@ pub struct PlanOptions {
 /// What `apply` has besides.
 #[derive(Debug, Args)]
 pub struct ApplyOptions {
-    /// Apply without a question
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub(super) yes: bool,
-    /// Do not wait until all instances have joined and left, and have their settings
+    /// Do not wait for instances to join, leave or receive their settings
     #[arg(long)]
     pub(super) no_wait: bool,
-    /// How long one group has new Redis settings before the others get them, such as 90s, 10m or 1h [default: 0]
+    /// How long to run new Redis settings on one group before rolling them out to the rest, such as 90s, 10m or 1h [default: 0]
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "0", hide_default_value = true)]
     pub(super) soak: DurationMs,
 }

@@ -52,13 +52,13 @@ pub fn import(files: &[ProxyFile], known: &ImportContext) -> ProxyImport {
                     None => continue,
                 },
                 Err(error) => {
-                    importer.imported.notes.push(format!("{place} is left out: {error}"));
+                    importer.imported.notes.push(format!("{place} was skipped: {error}"));
                     continue;
                 }
             };
             match importer.pool(name, pool, &place) {
                 Ok(config) => versions.entry(name.clone()).or_default().push((&file.name, config)),
-                Err(reason) => importer.imported.notes.push(format!("{place} is left out: {reason}")),
+                Err(reason) => importer.imported.notes.push(format!("{place} was skipped: {reason}")),
             }
         }
     }
@@ -136,8 +136,8 @@ impl<'a> Importer<'a> {
         let option = |name: &str| pool.options.get(name).map(String::as_str);
         if pool.groups.is_empty() && option("redis") != Some("true") {
             return Err(match option("redis").filter(|value| *value != "false") {
-                Some(value) => format!("twemproxy refuses redis: {value}: it takes only true or false, in lower case"),
-                None => "it is for memcached (redis: true is not set)".to_owned(),
+                Some(value) => format!("twemproxy refuses redis: {value}: it accepts only true or false, in lower case"),
+                None => "it is a memcached pool (redis: true is not set)".to_owned(),
             });
         }
         let hash = |text| KeyHash::from_name(text).ok_or_else(|| format!("its hash '{text}' is unknown"));
@@ -262,12 +262,12 @@ impl<'a> Importer<'a> {
             let moved = share(config, theirs);
             let has_other_tag = config.rules.hash_tag != theirs.rules.hash_tag;
             let keys = match (moved.is_zero(), has_other_tag) {
-                (true, _) => "the keys that have a hash tag".to_owned(),
-                (false, true) => format!("{moved} of the keys, and of others that have a hash tag"),
+                (true, _) => "keys with a hash tag".to_owned(),
+                (false, true) => format!("{moved} of the keys, plus others with a hash tag"),
                 (false, false) => format!("{moved} of the keys"),
             };
             self.imported.notes.push(format!(
-                "pool {name}: {other} and {file} disagree about the server of {keys} ({}); the pool is as in {file}",
+                "pool {name}: {other} and {file} route {keys} to different servers ({}); using the pool from {file}",
                 named(&differences(theirs, config))
             ));
         }
@@ -283,8 +283,8 @@ impl<'a> Importer<'a> {
             .get("redis_auth")
             .is_some_and(|password| !password.is_empty());
         let note = format!(
-            "pool {name}: its servers ask for a password (redis_auth), which the fleet file names by a file of its own: write \
-             auth-pass = {{ file = \"FILE\" }} into [pools.{name}]"
+            "pool {name}: its servers require a password (redis_auth), which must be kept in a separate file: add auth-pass = \
+             {{ file = \"FILE\" }} to [pools.{name}]"
         );
         if has_password && servers.iter().any(is_new) && !self.imported.notes.contains(&note) {
             self.imported.notes.push(note);

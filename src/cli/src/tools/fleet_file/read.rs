@@ -123,7 +123,7 @@ pub fn parse(files: &[SourceFile]) -> Result<ParsedFleet, Vec<FleetFileError>> {
         && tables.iter().all(|(_, table)| table.is_empty())
     {
         // What is left of an export that failed would take back every setting.
-        let fault = "there is no section in it. To take back all settings of the fleet, write [defaults]";
+        let fault = "the file has no sections. To reset all of the fleet's settings, add an empty [defaults]";
         reader.fault(source, 0, fault);
     }
     for (source, table) in &tables {
@@ -174,7 +174,7 @@ impl FleetParser {
     fn note(&mut self, source: &FileContext<'_>, at: usize, part: &[&str]) -> bool {
         let part: Vec<String> = part.iter().map(|word| (*word).to_owned()).collect();
         if let Some((file, line)) = self.parsed.places.get(&part).cloned() {
-            self.fault(source, at, format!("{} is in {file}:{line} already", part.join(" ")));
+            self.fault(source, at, format!("{} is already defined at {file}:{line}", part.join(" ")));
             return false;
         }
         self.parsed.places.insert(part, source.place(at));
@@ -185,7 +185,7 @@ impl FleetParser {
     /// spellings.
     fn once(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>, given: &mut Vec<String>) {
         if given.contains(&entry.option) {
-            self.fault(source, entry.at, format!("{} is there twice", entry.option));
+            self.fault(source, entry.at, format!("{} is set twice", entry.option));
         }
         given.push(entry.option.clone());
     }
@@ -194,13 +194,13 @@ impl FleetParser {
         let section = of.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         let section = section.filter(|_| known.contains(&"redis") && redis_settings::find(&entry.option).is_some());
         if let Some(section) = section {
-            let fault = format!("{} is a setting of Redis: write it below [{section}.redis]", entry.name);
+            let fault = format!("{} is a Redis setting: put it under [{section}.redis]", entry.name);
             return self.fault(source, entry.at, fault);
         }
         let meant = closest(&entry.option, known.iter().copied());
         let rest = match meant {
             Some(meant) => format!("did you mean {meant}?"),
-            None => format!("it has {}", known.join(", ")),
+            None => format!("valid options: {}", known.join(", ")),
         };
         self.fault(source, entry.at, format!("{of} has no option '{}'; {rest}", entry.name));
     }
@@ -220,7 +220,7 @@ impl FleetParser {
     /// Parses a section of Redis configuration parameters.
     fn redis(&mut self, source: &FileContext<'_>, part: &[&str], entry: &TomlEntry<'_>) -> BTreeMap<String, String> {
         let DeValue::Table(redis) = entry.value else {
-            let fault = format!("expected [{}], with settings of Redis below", part.join("."));
+            let fault = format!("expected [{}], followed by Redis settings", part.join("."));
             self.fault(source, entry.at, fault);
             return BTreeMap::new();
         };
@@ -229,7 +229,7 @@ impl FleetParser {
             if redis_settings::find(&entry.option).is_none() && table::row(&entry.option).is_some() {
                 let section = part[..part.len() - 1].join(".");
                 let fault = format!(
-                    "{} is a setting of groups, not of Redis: write it below [{section}]",
+                    "{} is a group setting, not a Redis setting: put it under [{section}]",
                     entry.name
                 );
                 self.fault(source, entry.at, fault);
@@ -249,14 +249,14 @@ impl FleetParser {
                     match check(&entry.option, &value) {
                         Ok((name, value)) => {
                             if settings.insert(name.to_owned(), value).is_some() {
-                                self.fault(source, entry.at, format!("{name} is there twice, under two names"));
+                                self.fault(source, entry.at, format!("{name} is set twice, under two names"));
                             }
                         }
                         Err(fault) => self.fault(source, entry.at, fault),
                     }
                 }
                 Some(_) => {}
-                None => self.fault(source, entry.at, format!("{}: expected a text or a number", entry.name)),
+                None => self.fault(source, entry.at, format!("{}: expected a string or a number", entry.name)),
             }
         }
         settings
@@ -316,7 +316,7 @@ impl FleetParser {
                         self.joined(source, &entry);
                     }
                 }
-                ("defaults", _) => self.fault(source, entry.at, "expected [defaults], with settings below"),
+                ("defaults", _) => self.fault(source, entry.at, "expected [defaults], followed by settings"),
                 ("zones" | "regions" | "pools" | "groups" | redis_clusters::SECTION | joined::SECTION, _) => {
                     self.fault(source, entry.at, format!("expected a section: [{}.NAME]", entry.name));
                 }
@@ -330,9 +330,9 @@ impl FleetParser {
             .filter(|id| !id.is_empty())
             .map(|id| id.to_ascii_lowercase());
         match (&self.parsed.fleet.cluster, id) {
-            (_, None) => self.fault(source, at, "cluster: expected the beginning of the cluster's id"),
+            (_, None) => self.fault(source, at, "cluster: expected a prefix of the cluster id"),
             (Some(known), Some(id)) if *known != id => {
-                let fault = format!("cluster: another file has {known}: all files are for one cluster");
+                let fault = format!("cluster: another file has {known}: all files must be for the same cluster");
                 self.fault(source, at, fault);
             }
             (_, Some(id)) => {
@@ -385,7 +385,7 @@ impl FleetParser {
         for instance in &instances {
             let own = (group.clone(), source.name.to_owned(), source.line(at));
             if let Some((other, file, line)) = self.owners.insert(instance.address, own) {
-                let fault = format!("{instance} is an instance of {other} already ({file}:{line})");
+                let fault = format!("{instance} is already an instance of {other} ({file}:{line})");
                 self.fault(source, at, fault);
             }
         }
@@ -405,7 +405,7 @@ impl FleetParser {
 
     fn group(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(group)) = (GroupName::new(entry.name), entry.value) else {
-            let fault = "expected [groups.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
+            let fault = "expected [groups.NAME]; a name is 1 to 255 bytes of printable ASCII without spaces or commas";
             return self.fault(source, entry.at, fault);
         };
         // The instances may stand with a server, and the settings here.

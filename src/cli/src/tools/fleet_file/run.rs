@@ -44,7 +44,7 @@ const FAULTS_SHOWN: usize = 20;
 
 /// Returns the error message for an `apply` whose outcome is unknown.
 fn unknown(files: &str) -> String {
-    format!("it may or may not have been applied: cfgserver plan {files} shows it")
+    format!("the changes may or may not have been applied: check with cfgserver plan {files}")
 }
 
 /// Prints the fleet as a file; returns the exit code.
@@ -57,7 +57,7 @@ pub fn print_fleet(nodes: &ClusterClient) -> anyhow::Result<u8> {
 }
 
 pub(super) fn content(path: &Path) -> anyhow::Result<Vec<u8>> {
-    read_file(path, "the file of any fleet")
+    read_file(path, "the maximum size of a fleet file")
 }
 
 pub(super) fn read_sources(files: &[PathBuf]) -> anyhow::Result<Vec<SourceFile>> {
@@ -216,7 +216,7 @@ pub fn apply(
         }
         if !plan.changes.is_empty() && !own.yes {
             if options.json || !std::io::stdin().is_terminal() {
-                complain!("cfgserver: without a terminal and with --json, apply needs --yes\n{NOTHING_DONE}");
+                complain!("cfgserver: without a terminal or with --json, apply needs --yes\n{NOTHING_DONE}");
                 return Ok(EXIT_USAGE);
             }
             let id = short_cluster_id(&plan.cluster);
@@ -282,7 +282,7 @@ pub fn apply(
 fn accepted(plan: &FleetPlan) -> String {
     let revision = plan.revision;
     if std::io::stdout().is_terminal() {
-        return format!("\nAccepted (revision {revision}). Ctrl-C ends this display, not the work.\n");
+        return format!("\nAccepted (revision {revision}). Ctrl-C stops watching; the changes continue.\n");
     }
     format!(
         "{} accepted revision={revision} changes={}\n",
@@ -369,13 +369,13 @@ impl FleetRequests for NodeClient {
 
     async fn planned(&mut self) -> Option<PlannedStatus> {
         let words = cfgserver_redis::request(["CFG", "CHANGES", "JSON"]);
-        let status: PlannedStatus = self.query_document(words, "the planned work").await.ok()?.ok()?;
+        let status: PlannedStatus = self.query_document(words, "the maintenance status").await.ok()?.ok()?;
         Some(status).filter(|status| !status.is_done())
     }
 
     async fn replace(&mut self, nodes: &ClusterClient, error: anyhow::Error, is_late: bool) -> anyhow::Result<()> {
         if is_late {
-            return Err(error.context("it is applied, but how far it is cannot be asked"));
+            return Err(error.context("the changes were accepted, but their progress cannot be queried"));
         }
         if let Ok(node) = Self::connect_any(nodes).await {
             *self = node;
@@ -417,7 +417,7 @@ impl FleetRequests for NodeClient {
             match self.plan(request).await {
                 Ok(plan) if plan.unfinished.is_empty() && was_aborted(&plan, moved) => {
                     bail!(
-                        "the nodes have given up what they had begun, as after a restore from a backup: cfgserver plan {files}"
+                        "the nodes have aborted the operation, for example after a restore from backup: cfgserver plan {files}"
                     )
                 }
                 Ok(plan) => {
@@ -460,7 +460,7 @@ impl FleetRequests for NodeClient {
                     if plan.unfinished.is_empty() && !cancelled.is_empty() {
                         let groups: Vec<&str> = cancelled.into_iter().collect();
                         bail!(
-                            "another operator has cancelled the move of {}: its instances stay as they were. To begin it again: \
+                            "another operator has cancelled the move of {}: its instances are unchanged. To restart the move: \
                              cfgserver apply {files} --overwrite",
                             groups.join(", ")
                         );
@@ -471,9 +471,9 @@ impl FleetRequests for NodeClient {
                         for finished in plan.unfinished.iter().take(FAULTS_SHOWN) {
                             let (group, instance) = (&finished.group, finished.instance);
                             let what = match finished.leaves {
-                                _ if is_observed(finished) => "waits for the end of mode observe",
+                                _ if is_observed(finished) => "is waiting for observe mode to end",
                                 true => "has not left yet",
-                                false => "still has no copy of the data",
+                                false => "has not finished its initial sync",
                             };
                             let mut rows = planned.iter().flat_map(|status| &status.groups);
                             let waits = rows
@@ -489,7 +489,7 @@ impl FleetRequests for NodeClient {
                         for split in splits.filter(|split| parts && !split.waits.is_empty()) {
                             let (group, why) = (&split.group, &split.waits[0]);
                             nodes.print_error(&format!(
-                                "cfgserver: {group}: waits: {why}: cfgserver changes {}",
+                                "cfgserver: {group}: waiting: {why}: cfgserver changes {}",
                                 shell::operand(group)
                             ));
                         }
@@ -511,7 +511,7 @@ fn show_joined(joined: &[&PendingInstanceChange], left: usize, json: bool) {
     }
     if std::io::stdout().is_terminal() {
         return say(&format!(
-            "{} joined or left, {left} to follow\n",
+            "{} joined or left, {left} remaining\n",
             count_have(joined.len() as u64, "instance")
         ));
     }

@@ -49,7 +49,7 @@ pub fn show_plan(plan: &FleetPlan, files: &str, detail: PlanDetail) -> String {
     if !plan.changes.is_empty() && is_open {
         _ = writeln!(
             text,
-            "To apply exactly this: cfgserver apply {files} --revision {}",
+            "To apply exactly this plan: cfgserver apply {files} --revision {}",
             plan.revision
         );
     }
@@ -64,7 +64,7 @@ pub fn show_changes(plan: &FleetPlan, files: &str, detail: PlanDetail) -> String
 
 fn as_it_should_be(plan: &FleetPlan, files: &str) -> String {
     let (cluster, revision) = (short_cluster_id(&plan.cluster), plan.revision);
-    let mut text = format!("Cluster {cluster} is as {files} says (revision {revision}).\n");
+    let mut text = format!("Cluster {cluster} matches {files} (revision {revision}).\n");
     // Instances that do not answer, or would lose their settings at a restart.
     put_mind(&mut text, plan);
     text
@@ -164,7 +164,7 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
                 let [shards, nodes, spares] = [(shards, "shard"), (nodes, "node"), (spares, "spare")]
                     .map(|(number, noun)| count(*number as u64, noun));
                 let observed = if *mode == GroupMode::Observe {
-                    " (mode observe)"
+                    " (observe mode)"
                 } else {
                     ""
                 };
@@ -201,10 +201,10 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
             } => {
                 let (mark, fill) = fill
                     .as_ref()
-                    .map_or(('~', String::new()), |pool| ('+', format!("; {pool} is filled")));
+                    .map_or(('~', String::new()), |pool| ('+', format!("; {pool} gets an initial sync")));
                 _ = writeln!(
                     text,
-                    "{mark} joined {name}: {one} in {here} decides, with {other} in {there}{fill}"
+                    "{mark} joined {name}: {one} in {here} (authoritative) with {other} in {there}{fill}"
                 );
             }
             FleetPlanLine::SeparatePools { name } => _ = writeln!(text, "- joined {name}"),
@@ -228,7 +228,7 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
             } => {
                 let replicas: Vec<String> = replicas.iter().map(|replica| format!("   {replica}")).collect();
                 let mode = if *mode == GroupMode::Observe {
-                    "   mode observe"
+                    "   observe mode"
                 } else {
                     ""
                 };
@@ -268,7 +268,7 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
 fn moves(group: &GroupName, leaving: &[Address], joining: &[Address]) -> String {
     let mut text = group.to_string();
     if leaving.is_empty() && joining.is_empty() {
-        text.push_str("   keeps the instances that it has");
+        text.push_str("   keeps its current instances");
     }
     for place in 0..leaving.len().max(joining.len()) {
         _ = match (leaving.get(place), joining.get(place)) {
@@ -311,22 +311,22 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
         let size = format_large_size(data).map_or_else(String::new, |size| format!(", {size}"));
         _ = writeln!(
             text,
-            "    copies     {}{size}, one at a time per host",
-            count(copies, "full copy")
+            "    resyncs    {}{size}, one at a time per host",
+            count(copies, "full resync")
         );
     }
     if switches > 0 {
         let primaries = count(switches, "primary");
         _ = writeln!(
             text,
-            "    switches   {primaries}, {MOVES_AT_ONCE} at a time, none loses writes, clients wait up to 0.1 s each"
+            "    moves      {primaries}, {MOVES_AT_ONCE} at a time, no writes lost, clients wait up to 0.1 s each"
         );
     }
     if !parted.is_empty() {
-        let groups = count_with_verb(parted.len() as u64, "group", ["becomes two", "become two each"]);
+        let groups = count_with_verb(parted.len() as u64, "group", ["is split in two", "are each split in two"]);
         _ = writeln!(
             text,
-            "    splits     {groups}, all at once, none loses writes, clients wait up to 0.1 s"
+            "    splits     {groups}, all at once, no writes lost, clients wait up to 0.1 s"
         );
         text.push_str("    proxies    restart twice: for the names, and for the new primaries\n");
     }
@@ -340,7 +340,7 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
     });
     let leaving: u64 = leaving.sum();
     if leaving > 0 {
-        lines.push("Copies start at the replicas, so that no primary runs out of memory.".to_owned());
+        lines.push("New instances sync from replicas, so that no primary runs out of memory.".to_owned());
         let instances = count_with_verb(leaving, "old instance", ["keeps its", "keep their"]);
         lines.push(format!("{instances} memory until stopped (cfgserver status unused)."));
     }
@@ -350,16 +350,16 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
         .any(|change| matches!(change, FleetPlanLine::SplitGroup { .. }))
     {
         lines.push(
-            "Each half of a split group begins with all of its data: memory gets free when keys are deleted."
+            "Each half of a split group starts with all of the data: memory is freed as keys are deleted."
                 .to_owned(),
         );
         lines.push(
-            "Until all proxies follow, the old primary is out of service: a group of two has one copy.".to_owned(),
+            "Until all proxies are up to date, the old primary is out of service: a group of two has no healthy replica.".to_owned(),
         );
-        lines.push("Once the halves take writes, there is no way back without losing those of one.".to_owned());
+        lines.push("Once the halves accept writes, rolling back loses the writes of one of them.".to_owned());
     }
     if !lines.is_empty() {
-        text.push_str("\nMind\n");
+        text.push_str("\nNotes\n");
     }
     for line in lines {
         _ = writeln!(text, "    {line}");
@@ -396,7 +396,7 @@ fn put_keys(text: &mut String, plan: &FleetPlan) {
         _ => None,
     });
     let mut lines: Vec<String> = moves
-        .map(|(pool, keys)| format!("    keys       {keys} of {pool} change their server, and are missing there\n"))
+        .map(|(pool, keys)| format!("    keys       {keys} of {pool} are remapped to other servers, without their data\n"))
         .collect();
     let along = plan.changes.iter().filter_map(|change| match change {
         FleetPlanLine::SplitGroup { pool, keys, .. } => Some((pool, keys)),
@@ -405,10 +405,10 @@ fn put_keys(text: &mut String, plan: &FleetPlan) {
     let along: BTreeSet<(&PoolName, &String)> = along.collect();
     let along = along.into_iter();
     lines.extend(
-        along.map(|(pool, keys)| format!("    keys       {keys} of {pool} go to new groups, with their data\n")),
+        along.map(|(pool, keys)| format!("    keys       {keys} of {pool} move to new groups, with their data\n")),
     );
     if lines.is_empty() {
-        lines.push("    keys       none change their server\n".to_owned());
+        lines.push("    keys       none are remapped\n".to_owned());
     }
     text.push_str(&lines.concat());
 }
@@ -417,7 +417,7 @@ fn put_observed(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
     if plan.observed.is_empty() {
         return;
     }
-    text.push_str("\nIn mode observe, because a Sentinel watched them: no failover by the nodes\n");
+    text.push_str("\nIn observe mode, because a Sentinel was monitoring them: the nodes perform no failovers\n");
     let line = |group: &GroupName| {
         let hosts = plan.sentinels.get(group).into_iter().flatten();
         let hosts: Vec<String> = hosts.map(ToString::to_string).collect();
@@ -427,7 +427,7 @@ fn put_observed(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
         }
     };
     put_examples(text, plan.observed.iter().map(line).collect(), detail);
-    text.push_str("  When every Sentinel is stopped: cfgserver import --mode manage --apply\n");
+    text.push_str("  After stopping all Sentinels: cfgserver import --mode manage --apply\n");
 }
 
 /// Describes new groups whose applied mode differs from the plan that was shown, because Sentinels
@@ -443,7 +443,7 @@ pub fn show_mode_differences(shown: &FleetPlan, applied: &FleetPlan) -> String {
         let more = unless_zero(managed.len() as u64 - 1, |more| format!(" and {more} more"));
         _ = writeln!(
             text,
-            "No Sentinel watches {first}{more} any longer: the nodes manage what they watched."
+            "Sentinels no longer monitor {first}{more}: the nodes have taken over."
         );
     }
     let observed = only_in(applied, shown);
@@ -452,7 +452,7 @@ pub fn show_mode_differences(shown: &FleetPlan, applied: &FleetPlan) -> String {
     if !watched.is_empty() {
         _ = writeln!(
             text,
-            "{}: mode observe, no failover by the nodes.",
+            "{}: observe mode, so the nodes perform no failovers.",
             describe_sentinels(&watched)
         );
     }
@@ -462,7 +462,7 @@ pub fn show_mode_differences(shown: &FleetPlan, applied: &FleetPlan) -> String {
 fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: PlanDetail) {
     put_observed(text, plan, detail);
     if !plan.kept.is_empty() {
-        text.push_str("\nChanged since the last apply, and left alone\n");
+        text.push_str("\nChanged since the last apply (not reverted)\n");
         let lines = plan.kept.iter().map(|kept| match kept.author.as_str() {
             "" => format!("{}   {}", kept.of, shown(&kept.value)),
             author => format!("{}   {}      {author}", kept.of, shown(&kept.value)),
@@ -470,33 +470,33 @@ fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: PlanDetail
         put_examples(text, lines.collect(), detail);
         let is_secret = |kept: &KeptDrift| row(&kept.value.name).is_some_and(|row| row.is_secret);
         if !plan.kept.iter().all(is_secret) {
-            _ = writeln!(text, "  Take them into the file: cfgserver export --update {files}");
+            _ = writeln!(text, "  To update the file: cfgserver export --update {files}");
         }
         if plan.kept.iter().any(is_secret) {
             text.push_str(
-                "  No node prints passwords: correct their files yourself, or remove them from the fleet file.\n",
+                "  Nodes never reveal passwords: update the password files manually, or remove them from the fleet file.\n",
             );
         }
         let discard = discard_options(&plan.holding);
         _ = writeln!(
             text,
-            "  Set them back:           cfgserver apply {files} --overwrite{discard}"
+            "  To revert them:     cfgserver apply {files} --overwrite{discard}"
         );
     }
     if !plan.unfinished.is_empty() {
-        text.push_str("\nApplied, and not there yet\n");
+        text.push_str("\nApplied, but still in progress\n");
         let line = |waits: &cfgserver_leader::fleet::PendingInstanceChange| {
             let what = if waits.leaves {
                 "has not left yet"
             } else {
-                "has no copy of the data yet"
+                "has not finished its initial sync"
             };
             format!("{}   {} {what}", waits.group, waits.instance)
         };
         put_examples(text, plan.unfinished.iter().map(line).collect(), detail);
     }
     if !plan.unlisted.is_empty() {
-        text.push_str("\nNo longer in the file, and left alone\n");
+        text.push_str("\nNo longer in the file (not removed)\n");
         put_examples(text, plan.unlisted.clone(), detail);
         _ = writeln!(text, "  To remove them: --prune {}", plan.unlisted.len());
     }

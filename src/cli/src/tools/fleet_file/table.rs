@@ -72,7 +72,7 @@ pub(super) fn yes_or_no(value: &DeValue<'_>) -> Result<bool, String> {
 
 /// Parses a list of strings. Also accepts a single comma- or space-separated string.
 pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
-    let wrong = || "expected a list of texts".to_owned();
+    let wrong = || "expected a list of strings".to_owned();
     match value {
         DeValue::String(text) => Ok(text
             .split([',', ' '])
@@ -104,7 +104,7 @@ pub(super) fn endpoints(value: &DeValue<'_>) -> Result<Vec<Endpoint>, String> {
 /// Parses a list of Redis Cluster nodes, each `IP:PORT`. Host names are rejected.
 pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
     let address = |place: Endpoint| match place.host {
-        Some(_) => Err(format!("'{place}' has a host name: write the IP address")),
+        Some(_) => Err(format!("'{place}' has a host name: use the IP address")),
         None => Ok(place.address),
     };
     endpoints(value)?.into_iter().map(address).collect()
@@ -138,7 +138,7 @@ pub(super) fn read(row: &SettingSpec, value: &DeValue<'_>, folder: &Path) -> Res
         };
         return entries(names).into_iter().map(rename).collect();
     }
-    let value = text(value).ok_or("expected a text or a number")?;
+    let value = text(value).ok_or("expected a string or a number")?;
     from_text(row, &value).map(|setting| vec![setting])
 }
 
@@ -147,7 +147,7 @@ pub(super) fn from_text(row: &SettingSpec, value: &str) -> Result<Setting, Strin
     let number = || value.parse::<u64>().map_err(|_| "expected a whole number".to_owned());
     Ok(match &row.kind {
         SettingValueKind::Ms { least, set } => match number()? {
-            ms if ms < *least => return Err(format!("the unit is milliseconds, and the least is {least}")),
+            ms if ms < *least => return Err(format!("the unit is milliseconds, and the minimum is {least}")),
             ms => set(ms),
         },
         SettingValueKind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER) => set(None),
@@ -165,7 +165,7 @@ pub(super) fn from_text(row: &SettingSpec, value: &str) -> Result<Setting, Strin
             chosen.1.clone()
         }
         SettingValueKind::Renamed | SettingValueKind::Program { .. } | SettingValueKind::Automatic => {
-            return Err("this cannot be in the file: SENTINEL SET group ...".to_owned());
+            return Err("cannot be set in a fleet file: use SENTINEL SET group ...".to_owned());
         }
     })
 }
@@ -173,7 +173,7 @@ pub(super) fn from_text(row: &SettingSpec, value: &str) -> Result<Setting, Strin
 /// Reads a password setting from the file named by `{ file = "PATH" }`. Inline passwords are
 /// rejected.
 fn secret(row: &SettingSpec, value: &DeValue<'_>, folder: &Path) -> Result<Setting, String> {
-    let wrong = || "a password does not belong in this file: write { file = \"PATH\" }".to_owned();
+    let wrong = || "passwords cannot be stored in a fleet file: use { file = \"PATH\" }".to_owned();
     let DeValue::Table(table) = value else {
         return Err(wrong());
     };
@@ -183,7 +183,7 @@ fn secret(row: &SettingSpec, value: &DeValue<'_>, folder: &Path) -> Result<Setti
     };
     let path = text(file.value).filter(|_| file.option == "file").ok_or_else(wrong)?;
     let secret = Secret::read(&folder.join(path), row.name).map_err(|error| error.to_string())?;
-    let password = std::str::from_utf8(secret.bytes()).map_err(|_| "the password is not UTF-8".to_owned())?;
+    let password = std::str::from_utf8(secret.bytes()).map_err(|_| "the password is not valid UTF-8".to_owned())?;
     match &row.kind {
         SettingValueKind::Text(set) => Ok(set(password.to_owned())),
         _ => Err(wrong()),

@@ -49,7 +49,7 @@ impl ClusterState {
             runs_scripts: info.get("scripts_denied") == Some("0"),
             groups: BTreeMap::new(),
         };
-        for entry in list(groups, "CFG GROUPS is no list")? {
+        for entry in list(groups, "CFG GROUPS did not return a list")? {
             let fields = Fields::parse(entry)?;
             present.groups.insert(fields.name()?, ExistingGroup::read(&fields)?);
         }
@@ -128,13 +128,13 @@ pub fn export(present: &ClusterState) -> String {
 
 /// The users as lines of a sentinel.conf, with the hashes of their passwords.
 pub fn export_users(users: &Users) -> String {
-    let mut text = String::from("\n# Users of the cluster. The hashes of their passwords are secrets, too.\n");
+    let mut text = String::from("\n# Users of the cluster. Treat the password hashes as secrets.\n");
     for (name, user) in users.all() {
         let rules = user.to_string();
         let (own, known): (Vec<&str>, Vec<&str>) = rules.split(' ').partition(|rule| is_own_command(rule));
         _ = writeln!(text, "user {name} {}", known.join(" "));
         if !own.is_empty() {
-            _ = writeln!(text, "# without {}, which a Sentinel does not know", own.join(" "));
+            _ = writeln!(text, "# omitted {}, which Sentinel does not support", own.join(" "));
         }
     }
     text
@@ -163,7 +163,7 @@ fn put_group(text: &mut String, name: &GroupName, standing: &ExistingGroup) {
             _ if row.is_secret => {
                 _ = writeln!(
                     secrets,
-                    "# sentinel {option} {name} ... (the cluster has one, and does not tell it)"
+                    "# sentinel {option} {name} ... (set in the cluster, but not exported)"
                 );
             }
             SentinelRepresentation::Number | SentinelRepresentation::Text | SentinelRepresentation::HiddenText => {

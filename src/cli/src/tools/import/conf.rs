@@ -152,12 +152,12 @@ impl SentinelConfParser {
 
     fn include(&mut self, line: &ConfLine, values: &[Bytes], open: &mut IncludeLoader<'_>) {
         let [path] = values else {
-            return self.refuse(line, format!("include: wrong number of values{}", comment_hint(values)));
+            return self.refuse(line, format!("include: wrong number of arguments{}", comment_hint(values)));
         };
         let opened = match std::str::from_utf8(path) {
-            _ if self.depth == DEPTH_MAX || self.files > FILES_MAX => Err("too many files: one includes itself".into()),
+            _ if self.depth == DEPTH_MAX || self.files > FILES_MAX => Err("too many files: a file includes itself".into()),
             Ok(path) => open(&self.folder.join(path)),
-            Err(_) => Err("this is no UTF-8".to_owned()),
+            Err(_) => Err("not valid UTF-8".to_owned()),
         };
         match opened {
             Ok(files) => {
@@ -213,7 +213,7 @@ impl SentinelConfParser {
         }
         let known = words.get(1).and_then(|name| directive(&name.to_ascii_lowercase()));
         let Some((directive, shape)) = known else {
-            return self.refuse(&line, "this is no directive of Sentinel's");
+            return self.refuse(&line, "unknown Sentinel directive");
         };
         let values = &words[2..];
         if !shape.contains(&values.len()) {
@@ -226,11 +226,11 @@ impl SentinelConfParser {
     fn ordinary(&mut self, line: &ConfLine, name: &[u8], values: &[Bytes]) {
         let name = std::str::from_utf8(name).unwrap_or_default();
         let Some(what) = redis_directive_note(name) else {
-            return self.refuse(line, "this is no directive of Redis or Sentinel");
+            return self.refuse(line, "unknown Redis or Sentinel directive");
         };
         if !accepts_arg_count(name, values.len()) {
             let comment = comment_hint(values);
-            return self.refuse(line, format!("{name}: wrong number of values{comment}"));
+            return self.refuse(line, format!("{name}: wrong number of arguments{comment}"));
         }
         match (name, &values[0]) {
             ("dir", folder) => self.folder.push(String::from_utf8_lossy(folder).as_ref()),
@@ -263,7 +263,7 @@ impl SentinelConfParser {
         if self.user_at.is_some() {
             return self.refuse(
                 &line,
-                "aclfile: Redis takes users from one place, and there are user lines as well",
+                "aclfile: Redis does not allow it together with user directives",
             );
         }
         self.users = UserLines::of_acl_file();
@@ -289,7 +289,7 @@ impl SentinelConfParser {
                     .collect();
                 let done = match words.split_first() {
                     Some((&b"user", words)) => self.users.define(words),
-                    _ => Err("this is no user".to_owned()),
+                    _ => Err("not a user definition".to_owned()),
                 };
                 if let Err(fault) = done {
                     let fault = format!("user: {fault}");
@@ -324,31 +324,31 @@ impl SentinelConfParser {
             SentinelDirective::OfGroup(directive) => self.later.push((line.clone(), directive, values.to_vec())),
             SentinelDirective::StateConfigFile => {
                 self.incomplete = true;
-                let fault = "state-config-file: the groups are where that file says. Import from the running Sentinel \
-                             instead (--from)";
+                let fault = "state-config-file: the groups' current state is in that file. Import from the running Sentinel \
+                    instead (--from)";
                 return Err(fault.to_owned());
             }
             SentinelDirective::MyId if value.len() != 40 || !value.iter().all(u8::is_ascii_alphanumeric) => {
-                return Err("myid: this is no id of a Sentinel".to_owned());
+                return Err("myid: not a valid Sentinel id".to_owned());
             }
             SentinelDirective::MyId | SentinelDirective::CurrentEpoch => {
                 if matches!(directive, SentinelDirective::CurrentEpoch) {
                     number(value, "current-epoch", 0)?;
                 }
                 if !std::mem::replace(&mut self.state_noted, true) {
-                    self.note(line, "ids and epochs of Sentinels: ignored, the cluster has its own");
+                    self.note(line, "Sentinel ids and epochs: ignored, the cluster has its own");
                 }
             }
             SentinelDirective::YesNo(name, what) => match value.to_ascii_lowercase().as_slice() {
                 b"yes" if name != "deny-scripts-reconfig" => self.note(line, format!("{name}: {what}")),
                 b"no" if name == "deny-scripts-reconfig" => self.note(line, format!("{name}: {what}")),
                 b"yes" | b"no" => {}
-                _ => return Err(format!("{name}: yes or no is needed")),
+                _ => return Err(format!("{name}: expected yes or no")),
             },
             SentinelDirective::Global(name, what) => {
                 if name == "announce-port" {
                     let port = number(value, name, 0)?;
-                    u16::try_from(port).map_err(|_| "announce-port: this is no port")?;
+                    u16::try_from(port).map_err(|_| "announce-port: not a valid port")?;
                 }
                 self.note(line, format!("{name}: {what}"));
             }
@@ -416,23 +416,23 @@ fn split(line: &[u8]) -> Result<Vec<Bytes>, String> {
         return Ok(Vec::new());
     }
     if line.contains(&0) {
-        return Err("this is no text".to_owned());
+        return Err("the line contains binary data".to_owned());
     }
-    split_line(line).map_err(|_| "the quotes do not pair up".to_owned())
+    split_line(line).map_err(|_| "unbalanced quotes".to_owned())
 }
 
 fn wrong_number(values: &[Bytes], shape: &std::ops::RangeInclusive<usize>) -> String {
     let comment = comment_hint(values);
     let (least, most) = (shape.start(), shape.end());
     match least == most {
-        true => format!("wrong number of values: {least} needed{comment}"),
-        false => format!("wrong number of values: {least} to {most} needed{comment}"),
+        true => format!("wrong number of arguments: expected {least}{comment}"),
+        false => format!("wrong number of arguments: expected {least} to {most}{comment}"),
     }
 }
 
 fn comment_hint(values: &[Bytes]) -> &'static str {
     if values.iter().any(|word| word.starts_with(b"#")) {
-        return " (Redis knows comments on lines of their own only)";
+        return " (Redis only allows comments on their own line)";
     }
     ""
 }

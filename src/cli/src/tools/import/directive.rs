@@ -37,11 +37,11 @@ pub(super) enum GroupDirective {
     KnownSentinel,
 }
 
-const NAMES_TAKEN: &str = "is set with the first group that has a host name";
-const NAMES_TOLD: &str = "holds in the whole cluster, for its clients of today too: set it with SENTINEL CONFIG SET";
-const OWN_PLACE: &str = "tell each node its own with SENTINEL CONFIG SET";
-const OWN_SECRET: &str = "the nodes have --cluster-secret-file for this";
-const SCRIPTS: &str = "cfgserver serve has --deny-scripts-reconfig for this";
+const NAMES_TAKEN: &str = "is enabled when the first group with a host name is imported";
+const NAMES_TOLD: &str = "applies to the whole cluster, including its current clients: set it with SENTINEL CONFIG SET";
+const OWN_PLACE: &str = "set it on each node with SENTINEL CONFIG SET";
+const OWN_SECRET: &str = "use --cluster-secret-file on the nodes instead";
+const SCRIPTS: &str = "use cfgserver serve --deny-scripts-reconfig instead";
 
 /// Looks up a Sentinel directive by its lower-case name. Returns its kind and the allowed number of
 /// arguments.
@@ -100,7 +100,7 @@ pub(super) fn sentinel_minimum(row: &SettingSpec) -> i64 {
 pub(super) fn group_name(word: &[u8]) -> Result<GroupName, String> {
     let name = GroupName::new(word).map_err(|error| error.to_string())?;
     match has_placeholder(name.as_str()) {
-        true => Err("this is no name of a group".to_owned()),
+        true => Err("not a valid group name".to_owned()),
         false => Ok(name),
     }
 }
@@ -108,13 +108,13 @@ pub(super) fn group_name(word: &[u8]) -> Result<GroupName, String> {
 /// Parses a text argument. Rejects an unexpanded template placeholder, which would otherwise be
 /// imported as, say, a wrong password.
 pub(super) fn text_arg<'a>(word: &'a [u8], directive: &str) -> Result<&'a str, String> {
-    let text = std::str::from_utf8(word).map_err(|_| format!("{directive}: this is no UTF-8"))?;
+    let text = std::str::from_utf8(word).map_err(|_| format!("{directive}: not valid UTF-8"))?;
     if text.bytes().any(|byte| byte.is_ascii_control()) {
-        return Err(format!("{directive}: control characters are not taken over"));
+        return Err(format!("{directive}: control characters are not supported"));
     }
     let whole = text.starts_with(['$', '{', '<']) && text.ends_with(['}', '>']);
     match whole && has_placeholder(text) {
-        true => Err(format!("{directive}: this is no value")),
+        true => Err(format!("{directive}: not a valid value")),
         false => Ok(text),
     }
 }
@@ -125,27 +125,27 @@ pub(super) fn number(word: &[u8], directive: &str, least: i64) -> Result<i64, St
     match text.and_then(|text| text.parse::<i64>().ok()) {
         Some(number) if number >= least => Ok(number),
         Some(_) => Err(format!("{directive}: must be {least} or more")),
-        None => Err(format!("{directive}: this is no number")),
+        None => Err(format!("{directive}: not a number")),
     }
 }
 
-const LISTEN: &str = "cfgserver serve has --listen for this";
-const LOG: &str = "a node logs to standard error: let the service manager keep it";
+const LISTEN: &str = "use cfgserver serve --listen instead";
+const LOG: &str = "a node logs to standard error: let the service manager collect the log";
 const PROCESS: &str = "a node stays in the foreground: let the service manager run it";
-const TLS: &str = "cfgserver serve has options of its own for TLS (--tls-cert-file)";
-const SLOW: &str = "cfgserver serve has --subscriber-queue-bytes for slow subscribers";
-const IGNORED: &str = "ignored, it means nothing to a node";
+const TLS: &str = "use the TLS options of cfgserver serve instead (--tls-cert-file)";
+const SLOW: &str = "use cfgserver serve --subscriber-queue-bytes to limit slow subscribers";
+const IGNORED: &str = "ignored, does not apply to cfgserver";
 
 /// redis.conf directives that are not imported, each with a note on what to use instead.
 const EQUIVALENTS: &[(&str, &str)] = &[
     ("bind", LISTEN),
     ("client-output-buffer-limit", SLOW),
     ("daemonize", PROCESS),
-    ("dir", "cfgserver serve has --data-dir for this"),
+    ("dir", "use cfgserver serve --data-dir instead"),
     ("logfile", LOG),
-    ("log-format", "cfgserver serve has --log-format for this"),
-    ("loglevel", "cfgserver serve has --log-level for this"),
-    ("maxclients", "cfgserver serve has --connections-max for this"),
+    ("log-format", "use cfgserver serve --log-format instead"),
+    ("loglevel", "use cfgserver serve --log-level instead"),
+    ("maxclients", "use cfgserver serve --connections-max instead"),
     ("pidfile", PROCESS),
     ("port", LISTEN),
     ("supervised", PROCESS),

@@ -53,10 +53,10 @@ impl SentinelGroupBuilder {
             return Ok(());
         }
         if later.depth >= self.depth {
-            return Err("stands twice in the file");
+            return Err("is defined twice");
         }
         let note = format!(
-            "an included file has it at {} with quorum {}: the Sentinel's own line counts",
+            "an included file has it at {} with quorum {}: the line in the Sentinel's own file takes precedence",
             self.primary, self.quorum
         );
         *self = later;
@@ -85,7 +85,7 @@ impl SentinelGroupBuilder {
         let name = row.name;
         match row.in_sentinel {
             SentinelRepresentation::Unknown | SentinelRepresentation::Monitor => {
-                return Err(format!("{name}: this is no line of its own"));
+                return Err(format!("{name}: not a separate directive"));
             }
             SentinelRepresentation::Number => {
                 let number = number(&values[1], name, sentinel_minimum(row))?;
@@ -138,7 +138,7 @@ impl SentinelGroupBuilder {
 /// Parses the host and port at the start of `values`.
 fn place(values: &[Bytes], directive: &str) -> Result<SentinelEndpoint, String> {
     let (host, port) = (text_arg(&values[0], directive)?, text_arg(&values[1], directive)?);
-    SentinelEndpoint::parse(host, port).ok_or_else(|| format!("{directive}: this is no host and port"))
+    SentinelEndpoint::parse(host, port).ok_or_else(|| format!("{directive}: invalid host or port"))
 }
 
 /// Converts a numeric Sentinel setting to the value that a node accepts, and adds a note where its
@@ -148,20 +148,20 @@ pub(super) fn convert_number(row: &SettingSpec, number: u64, notes: &mut Vec<Str
     match row.kind {
         // A Sentinel takes a number that is meant as seconds; a node would refuse the whole group.
         SettingValueKind::Ms { least, .. } if number < least => {
-            Err(format!("{name}: the unit is milliseconds, and the least is {least}"))
+            Err(format!("{name}: the unit is milliseconds, and the minimum is {least}"))
         }
         SettingValueKind::Count(_) if u32::try_from(number).is_err() => Err(format!("{name}: the number is too large")),
         // A Sentinel waits for the failover's timeout then before it turns the replicas; a node does not.
         SettingValueKind::Count(_) if number == 0 => {
             notes.push(format!(
-                "{name} 0 becomes 1: with 0, the replicas would follow a new primary only after failover-timeout"
+                "{name} 0 becomes 1: with 0, the replicas would replicate from a new primary only after failover-timeout"
             ));
             Ok(1)
         }
         _ => {
             let counts = GroupConfig::EFFECTIVE_DOWN_AFTER_MS_MIN;
             if name == DOWN_AFTER.name && number < counts {
-                notes.push(format!("{name}: less than {counts} milliseconds counts as {counts}"));
+                notes.push(format!("{name}: values below {counts} milliseconds are treated as {counts}"));
             }
             Ok(number)
         }

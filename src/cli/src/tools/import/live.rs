@@ -11,12 +11,12 @@ use super::source::{ImportValue, SentinelEndpoint, SentinelGroup};
 /// Parses the reply to `SENTINEL MASTERS` into groups sorted by name. Their replicas and Sentinels
 /// are not filled in yet.
 pub fn read_masters(masters: &Reply) -> Result<Vec<SentinelGroup>, ReplyError> {
-    let entries = list(masters, "SENTINEL MASTERS is no list")?;
+    let entries = list(masters, "SENTINEL MASTERS did not return a list")?;
     let groups: Result<Vec<_>, _> = entries.iter().map(SentinelGroup::read).collect();
     let mut groups = groups?;
     groups.sort_by(|one, other| one.name.cmp(&other.name));
     if groups.windows(2).any(|pair| pair[0].name == pair[1].name) {
-        return Err(ReplyError::Malformed("SENTINEL MASTERS names a group twice"));
+        return Err(ReplyError::Malformed("SENTINEL MASTERS lists a group twice"));
     }
     Ok(groups)
 }
@@ -24,7 +24,7 @@ pub fn read_masters(masters: &Reply) -> Result<Vec<SentinelGroup>, ReplyError> {
 impl SentinelGroup {
     fn read(entry: &Reply) -> Result<Self, ReplyError> {
         let fields = Fields::parse(entry)?;
-        let place = place(&fields).ok_or(ReplyError::Malformed("a master has no address"))?;
+        let place = place(&fields).ok_or(ReplyError::Malformed("a primary has no address"))?;
         let quorum = fields.number("quorum").and_then(|quorum| u32::try_from(quorum).ok());
         let quorum = quorum.filter(|quorum| *quorum > 0);
         let mut settings = Vec::new();
@@ -46,7 +46,7 @@ impl SentinelGroup {
         let hidden = of_kind(SentinelRepresentation::HiddenText).chain(of_kind(SentinelRepresentation::Renamed));
         untold.extend(hidden.map(|row| row.name));
         notes.push(format!(
-            "{} cannot be read from a live Sentinel: where the group has them, import the Sentinel's file, or set them \
+            "{} cannot be read from a live Sentinel: if the group uses them, import the Sentinel's file, or set them \
              afterwards (SENTINEL SET; --auth-pass-file for the password)",
             listed(&untold)
         ));
@@ -59,9 +59,9 @@ impl SentinelGroup {
         for (flag, what) in [
             (
                 "failover_in_progress",
-                "a failover is in progress there: its address is about to change",
+                "the Sentinel reports a failover in progress: the primary's address is about to change",
             ),
-            ("s_down", "its primary is down there"),
+            ("s_down", "the Sentinel reports the primary as down"),
         ] {
             if flags.split(',').any(|known| known == flag) {
                 notes.push(what.to_owned());
@@ -70,7 +70,7 @@ impl SentinelGroup {
         Ok(Self {
             name: fields.name()?,
             primary: place,
-            quorum: quorum.ok_or(ReplyError::Malformed("a master has no quorum"))?,
+            quorum: quorum.ok_or(ReplyError::Malformed("a primary has no quorum"))?,
             settings,
             replicas: Vec::new(),
             sentinels: 0,
@@ -82,13 +82,13 @@ impl SentinelGroup {
     /// Fills in the replicas and the Sentinel count from the replies to `SENTINEL REPLICAS` (or
     /// `SLAVES`) and `SENTINEL SENTINELS`.
     pub fn complete(&mut self, replicas: &Reply, sentinels: &Reply) -> Result<(), ReplyError> {
-        for entry in list(replicas, "SENTINEL REPLICAS is no list")? {
+        for entry in list(replicas, "SENTINEL REPLICAS did not return a list")? {
             let place = place(&Fields::parse(entry)?);
             self.replicas
                 .push(place.ok_or(ReplyError::Malformed("a replica has no address"))?);
         }
         self.replicas.sort();
-        self.sentinels = list(sentinels, "SENTINEL SENTINELS is no list")?.len();
+        self.sentinels = list(sentinels, "SENTINEL SENTINELS did not return a list")?.len();
         Ok(())
     }
 }

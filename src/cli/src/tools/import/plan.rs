@@ -92,7 +92,7 @@ impl ImportPlan {
             let mut notes = wanted.notes.clone();
             let change = match owners.get(&wanted.primary).filter(|owner| **owner != &wanted.name) {
                 Some(owner) => ImportChange::Refused(format!(
-                    "its address is that of group {owner} as well, and an instance belongs to one group only"
+                    "group {owner} has the same address, and an instance can belong to only one group"
                 )),
                 None => decide(wanted, present, options, &mut notes),
             };
@@ -240,8 +240,8 @@ impl GroupPlan {
         let path = settings.iter().find(|(name, _)| *name == option);
         path.map_or(error.to_owned(), |(_, path)| {
             format!(
-                "this node has no file {path} that it can execute ({option}): put the script on every node, or import \
-                 without scripts (--without-scripts)"
+                "this node has no executable file {path} ({option}): put the script on every node, or import without scripts \
+                 (--without-scripts)"
             )
         })
     }
@@ -306,7 +306,7 @@ fn decide(
     let mut settings = settings(wanted, options, standing);
     leave_out_scripts(&mut settings, present, options, notes);
     if let Some(other) = present.group_at(&primary).filter(|other| **other != wanted.name) {
-        return ImportChange::Refused(format!("{primary} belongs to group {other} of the cluster"));
+        return ImportChange::Refused(format!("{primary} belongs to group {other} in the cluster"));
     }
     let Some(standing) = standing.filter(|standing| standing.has_primary_at(&primary)) else {
         let instead_of = standing.map(ExistingGroup::primary_endpoint);
@@ -327,7 +327,7 @@ fn decide(
             && options.secrets == SecretPolicy::Keep
         {
             notes.push(format!(
-                "{option}: the cluster has one, which cannot be compared and is left as it is (--secrets sets it again)"
+                "{option}: already set in the cluster; it cannot be compared and is left unchanged (--secrets overwrites it)"
             ));
             continue;
         }
@@ -380,7 +380,7 @@ fn leave_out_scripts(
         let row = settings::find(option.as_bytes());
         let is_script = row.is_some_and(|row| matches!(row.kind, SettingValueKind::Program { .. }));
         if is_script {
-            notes.push(format!("{option} is not taken over: {why}"));
+            notes.push(format!("{option} is not imported: {why}"));
         }
         !is_script
     });
@@ -394,16 +394,17 @@ fn stays_elsewhere(standing: &ExistingGroup, new: &NewGroup, options: &ImportOpt
     if options.replace {
         let is_lost = !standing.setting(AUTH_PASS.name).is_empty() && !new.settings.iter().any(password);
         return is_lost.then(|| {
-            format!("the cluster has it at {from} with a password, which --replace would lose: give --auth-pass-file")
+            format!("the cluster has it at {from} with a password, which --replace would lose: specify --auth-pass-file")
         });
     }
     let why = if matches!(primary, SentinelEndpoint::Ip(address) if standing.replicas.contains(address)) {
-        "which is a replica there: either the source is old, or a switch is on its way. Ask again, or correct the source"
+        "which is a replica in the cluster: either the source is outdated or a failover is in progress. Try again, or correct \
+         the source"
     } else {
         "which the cluster does not know"
     };
     Some(format!(
-        "the cluster has it at {from}, and the source at {primary}, {why} (--replace removes it and monitors it anew)"
+        "the cluster has it at {from}, and the source at {primary}, {why} (--replace removes and re-adds it)"
     ))
 }
 
@@ -413,13 +414,13 @@ fn reachable_quorum(quorum: u32, electorate: u32, notes: &mut Vec<String>) -> u3
     let majority = electorate / 2 + 1;
     if quorum > electorate {
         notes.push(format!(
-            "quorum {quorum} is more than the number of nodes ({electorate}): it becomes {majority}, their majority"
+            "quorum {quorum} exceeds the number of nodes ({electorate}): lowered to {majority}, a majority"
         ));
         return majority;
     }
     if quorum == electorate && electorate > 1 {
         notes.push(format!(
-            "quorum {quorum} needs every one of the {electorate} nodes: with one down, nothing is replaced"
+            "quorum {quorum} requires all {electorate} nodes: no failover is possible while one is down"
         ));
     }
     quorum

@@ -32,7 +32,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a starting node to know its cluster.
 const READY_TIMEOUT_MS: DurationMs = 10_000;
 const READY_POLL_INTERVAL_MS: DurationMs = 100;
-const BEHIND_TLS: &str = "its primary speaks TLS only, and the source has no tls-replication yes: monitor it by hand (CFG MONITOR ... tls yes)";
+const BEHIND_TLS: &str = "its primary accepts only TLS, but the source lacks tls-replication yes: add the group manually (CFG \
+    MONITOR ... tls yes)";
 /// Maximum number of refusals repeated on stderr. The printed plan lists all of them.
 const REFUSALS_SHOWN: usize = 20;
 /// Number of groups per pipelined batch of queries to a Sentinel.
@@ -96,11 +97,11 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
                 complain!("cfgserver: {name}: {why}");
             }
             say(
-                "Nothing was done: correct what is refused (!), or leave it out with --skip-refused or --without GROUP.\n",
+                "Nothing was done: fix the refused entries (!), or skip them with --skip-refused or --without GROUP.\n",
             );
             return Ok(EXIT_FAILED);
         }
-        say(&format!("Left out: {}\n", plan.skip_refused().join(", ")));
+        say(&format!("Skipped: {}\n", plan.skip_refused().join(", ")));
     }
     if plan.is_done() {
         say("There is nothing to do.\n");
@@ -111,14 +112,14 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     if !import.apply {
         say(&sentinels.text);
         say(match is_refused {
-            true => "Nothing was done: --apply does it, once no Sentinel runs.\n",
-            false => "Nothing was done: --apply does it.\n",
+            true => "Nothing was done: stop all Sentinels, then run again with --apply.\n",
+            false => "Nothing was done: run again with --apply to import.\n",
         });
         return Ok(EXIT_OK);
     }
     if is_refused {
         complain!("cfgserver: {}", sentinels.text.trim_end());
-        complain!("To let both act: {BESIDE_SENTINELS}\n{NOTHING_DONE}");
+        complain!("To let both manage the groups: {BESIDE_SENTINELS}\n{NOTHING_DONE}");
         return Ok(EXIT_FAILED);
     }
     import.operator.identify(&mut node.link, CALL_TIMEOUT).await;
@@ -128,7 +129,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     let failed = carried_out.map_err(|fault| {
         // The cluster has groups now, so that a repeated import would leave it open.
         match plan.users.iter().any(|user| !user.is_done()) {
-            true => fault.context("the users are not set yet: run it again with --users"),
+            true => fault.context("the users have not been imported yet: run the command again with --users"),
             false => fault,
         }
     })?;
@@ -146,10 +147,10 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
 fn nothing(import: &ImportJob, plan: &ImportPlan) -> String {
     let from = import.origin_text();
     match (&import.origin, plan.left_out) {
-        (ImportOrigin::File(_), 0) => format!("{from} has no groups, as no line of it begins with 'sentinel monitor'"),
+        (ImportOrigin::File(_), 0) => format!("{from} has no groups: no line begins with 'sentinel monitor'"),
         (ImportOrigin::Live(_), 0) => format!("{from} has no groups"),
         (ImportOrigin::Cluster(_), 0) => "the cluster has no groups".to_owned(),
-        (_, left_out) => format!("--group and --without leave out every group ({left_out})"),
+        (_, left_out) => format!("--group and --without exclude every group ({left_out})"),
     }
 }
 
@@ -161,7 +162,7 @@ fn finish(failed: usize, again: &ImportPlan) -> anyhow::Result<u8> {
         return Ok(EXIT_OK);
     }
     say(&format!(
-        "Not everything is done ({}): run it again.\n",
+        "The import is incomplete ({}): run the command again.\n",
         again.summary()
     ));
     Ok(EXIT_FAILED)
@@ -186,7 +187,7 @@ async fn read_source(import: &ImportJob) -> anyhow::Result<ImportSource> {
         ImportOrigin::Live(sentinel) => {
             let (mut source, place) = (ask_sentinel(sentinel).await, &sentinel.address);
             if source.is_err() && sentinel.login.tls.is_none() && tls_only::is_tls_only(place.to_string()).await {
-                source = source.context("it speaks TLS only: --from-tls --tls-ca-cert-file FILE");
+                source = source.context("it accepts only TLS: use --from-tls --tls-ca-cert-file FILE");
             }
             let source = source.with_context(|| format!("the Sentinel at {place}"))?;
             Ok(find_tls(source).await)
@@ -204,7 +205,7 @@ async fn find_tls(mut source: ImportSource) -> ImportSource {
         .groups
         .iter_mut()
         .filter(|group| behind_tls.contains(&group.primary));
-    speak_tls.for_each(|group| group.use_tls("its primary speaks nothing else"));
+    speak_tls.for_each(|group| group.use_tls("its primary accepts only TLS"));
     source
 }
 
@@ -309,7 +310,7 @@ impl ImportRequests for NodeClient {
             let words: Vec<Bytes> = user.request().into_iter().map(Bytes::from).collect();
             let answers = call(&mut self.link, &[words]).await;
             let answers =
-                answers.with_context(|| format!("whether user {} is set is not known: run it again", user.name))?;
+                answers.with_context(|| format!("user {} may or may not have been imported: run the command again", user.name))?;
             match error_text(&answers[0]) {
                 None => say(&format!("user {}: done\n", user.name)),
                 Some(refusal) => {
@@ -332,13 +333,13 @@ impl ImportRequests for NodeClient {
             let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
             let context = || {
                 let (node, name) = (&self.address, &group.name);
-                format!("the node at {node}: whether group {name} is done is not known: run it again")
+                format!("the node at {node}: group {name} may or may not have been imported: run the command again")
             };
             let answers = call(&mut self.link, &[words]).await.with_context(context)?;
             match &answers[0] {
                 RedisReply::Simple(_) => {}
                 RedisReply::Error(text) => return Ok(Some(text.to_string())),
-                _ => bail!("the node at {} answers what makes no sense", self.address),
+                _ => bail!("the node at {} sent an unexpected reply", self.address),
             }
         }
         Ok(None)

@@ -33,7 +33,7 @@ pub(super) fn checked(conf: SentinelConf, path: &Path) -> anyhow::Result<ImportS
 }
 
 fn content(path: &Path) -> anyhow::Result<Vec<u8>> {
-    read_file(path, "any sentinel.conf")
+    read_file(path, "the maximum size of a sentinel.conf")
 }
 
 /// Loads the files for an `include` path. As in Redis, a glob pattern may match nothing, but a
@@ -46,7 +46,7 @@ fn included(path: &Path) -> Result<Vec<IncludedFile>, String> {
     let open = |file: &PathBuf| {
         let content = content(file).map_err(|fault| match file.is_absolute() {
             true => format!("{fault:#}"),
-            false => format!("{fault:#} (as Redis does, import looks in the folder in which it is started)"),
+            false => format!("{fault:#} (as in Redis, the path is relative to the current directory)"),
         })?;
         let name = file.display().to_string();
         Ok(IncludedFile { name, content })
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(found("b/10.conf"), ["b/10.conf"]);
         let fault = included(Path::new("none-of-these.conf")).unwrap_err();
         assert!(
-            fault.starts_with("cannot read none-of-these.conf: ") && fault.contains("the folder in which"),
+            fault.starts_with("cannot read none-of-these.conf: ") && fault.contains("the current directory"),
             "{fault}"
         );
     }

@@ -22,7 +22,7 @@ impl ImportPlan {
             show_user(&mut text, user);
         }
         if !self.notes.is_empty() {
-            text.push_str("\nNot taken over from the file:\n");
+            text.push_str("\nNot imported from the file:\n");
             for note in &self.notes {
                 _ = writeln!(text, "  {}: {}", note.at, note.text);
             }
@@ -39,12 +39,12 @@ impl ImportPlan {
         let mut parts = vec![
             format!("{} to monitor", count(|change| change.new_group().is_some()) - replaced),
             format!("{} to set", count(|change| matches!(change, ImportChange::Set(_)))),
-            format!("{} as they are", count(|change| *change == ImportChange::Nothing)),
+            format!("{} unchanged", count(|change| *change == ImportChange::Nothing)),
         ];
         for (number, what) in [
             (replaced, "to replace"),
             (count(|change| matches!(change, ImportChange::Refused(_))), "refused"),
-            (self.left_out, "not asked for"),
+            (self.left_out, "excluded"),
         ] {
             if number > 0 {
                 parts.push(format!("{number} {what}"));
@@ -56,9 +56,9 @@ impl ImportPlan {
         }
         let to_set = self.users.iter().filter(|user| !user.is_done()).count();
         let left = self.users.iter().filter(|user| user.change == UserChange::LeaveOpen);
-        let left = unless_zero(left.count() as u64, |left| format!(", {left} not taken over (--users)"));
+        let left = unless_zero(left.count() as u64, |left| format!(", {left} not imported (--users)"));
         format!(
-            "{groups}; users: {to_set} to set, {} as they are{left}",
+            "{groups}; users: {to_set} to set, {} unchanged{left}",
             self.users
                 .iter()
                 .filter(|user| user.is_done() && user.change != UserChange::LeaveOpen)
@@ -73,12 +73,12 @@ fn show_user(text: &mut String, user: &UserPlan) {
         UserChange::Nothing => writeln!(text, "= user {name}: nothing to do"),
         UserChange::Keep => writeln!(
             text,
-            "= user {name}: the cluster has another one, which is left as it is (--secrets sets it again)"
+            "= user {name}: differs in the cluster and is left unchanged (--secrets overwrites it)"
         ),
         UserChange::LeaveOpen => writeln!(
             text,
-            "= user {name}: {} is not taken over, because the cluster serves clients without a login, and they would be \
-             refused (--users takes it over)",
+            "= user {name}: {} is not imported, because the cluster serves unauthenticated clients, which would be locked out \
+             (--users imports it)",
             user.directive
         ),
         UserChange::Add => writeln!(text, "+ user {name}: {shown}"),
@@ -87,7 +87,7 @@ fn show_user(text: &mut String, user: &UserPlan) {
     };
     if user.restricts_anonymous_clients() {
         text.push_str(
-            "    note: this holds for every client that does not log in, and for cfgserver agent, import and export\n",
+            "    note: this applies to every unauthenticated client, and to cfgserver agent, import and export\n",
         );
     }
 }
@@ -117,13 +117,13 @@ fn show_group(text: &mut String, group: &GroupPlan) {
         let shown: Vec<_> = shown.collect();
         let more = group.replicas.len().saturating_sub(REPLICAS_SHOWN) as u64;
         let more = unless_zero(more, |more| format!(" and {more} more"));
-        _ = writeln!(text, "    replicas known there: {}{more}", shown.join(", "));
+        _ = writeln!(text, "    known replicas: {}{more}", shown.join(", "));
     }
     if group.sentinels > 0 {
         let all = group.sentinels + 1;
         _ = writeln!(
             text,
-            "    Sentinels that have it: {all}; stop them all before mode manage"
+            "    Sentinels monitoring it: {all}; stop them all before switching to manage mode"
         );
     }
     for note in &group.notes {

@@ -99,7 +99,7 @@ impl SentinelGroup {
     pub(super) fn use_tls(&mut self, reason: &str) {
         self.settings.push((TLS.name, ImportValue::Plain("yes".to_owned())));
         self.notes.push(format!(
-            "the nodes speak TLS with its Redis instances ({reason}): each node needs --tls-ca-cert-file"
+            "the nodes use TLS to connect to its Redis instances ({reason}): each node needs --tls-ca-cert-file"
         ));
     }
 }

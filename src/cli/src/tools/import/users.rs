@@ -186,7 +186,7 @@ impl UserLines {
         let (name, rules) = definition(words)?;
         match self.defined.insert(name, rules) {
             None => Ok(()),
-            Some(_) => Err("stands twice".to_owned()),
+            Some(_) => Err("defined twice".to_owned()),
         }
     }
 
@@ -224,8 +224,8 @@ fn definition(words: &[impl AsRef<[u8]>]) -> Result<(UserName, Vec<AclRule>), St
 /// Reads the reply to `ACL LIST`.
 pub fn read_users(reply: &Reply) -> Result<Users, ReplyError> {
     let mut users = Users::default();
-    for line in list(reply, "ACL LIST is no list")? {
-        let malformed = ReplyError::Malformed("ACL LIST has a line that is no user");
+    for line in list(reply, "ACL LIST did not return a list")? {
+        let malformed = ReplyError::Malformed("ACL LIST returned a line that is not a user");
         let Reply::Bulk(line) = line else {
             return Err(malformed);
         };

@@ -65,7 +65,7 @@ pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> 
     let seen = match ask(nodes, &request).await {
         Ok(seen) => seen,
         Err(error) => {
-            let text = format!("Whether a Sentinel watches the groups cannot be seen: {error:#}\n");
+            let text = format!("Cannot check whether Sentinels monitor the groups: {error:#}\n");
             return CompetingSentinels { text, any_found: false };
         }
     };

@@ -42,7 +42,7 @@ pub(super) fn more_servers(
         }
         Distribution::Ketama => of_ketama(pool, times, server),
         Distribution::Random => Err(format!(
-            "pool {} spreads keys at random: they have no server",
+            "pool {} distributes keys randomly, so they do not belong to any one server",
             pool.pool
         )),
     }
@@ -71,7 +71,7 @@ fn repeated(
             .collect();
         if longest + prefix.len() > NAME_BYTES_MAX {
             return Err(format!(
-                "the names of pool {} become too long: split it in several steps",
+                "the server names of pool {} would become too long: split it in several steps",
                 pool.pool
             ));
         }
@@ -122,7 +122,7 @@ fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<Sp
             }
             several if several.len() < times => {
                 return Err(format!(
-                    "group {group} has {0} names of pool {1}: give each a group of its own first, with --times {0}",
+                    "group {group} backs {0} servers of pool {1}: give each its own group first, with --times {0}",
                     several.len(),
                     pool.pool
                 ));

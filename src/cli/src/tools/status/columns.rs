@@ -60,7 +60,7 @@ pub(crate) fn table<Row>(
     if rest > 0 {
         text.push_str(&format!("and {} more ({more})\n", rest + left_out));
     } else if left_out > 0 {
-        text.push_str(&format!("and {left_out} more, which the node leaves out\n"));
+        text.push_str(&format!("and {left_out} more, omitted by the node\n"));
     }
     text
 }
@@ -76,11 +76,11 @@ pub(super) fn head(left: &str, time: Timestamp) -> String {
 pub(super) fn without_leader(source: &SnapshotOrigin) -> String {
     let node = source.node;
     let Some(ms) = source.contact_ms else {
-        return format!("no leader; node {node} has not heard one since it started");
+        return format!("no leader; node {node} has had no contact with one since it started");
     };
     let (_, time) = Timestamp(source.time_ms.0.saturating_sub(ms)).date_and_time();
     let since = format_duration(ms);
-    format!("no leader for {since}; node {node} shows what it knew at {time}")
+    format!("no leader for {since}; node {node} shows its state as of {time}")
 }
 
 /// Formats memory use, such as `1.2 of 2.5 TiB`. Empty if unknown.

@@ -21,7 +21,7 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
         .map(|row| format!("{} of pool {}", row.server, row.pool))
         .collect();
     let servers = if servers.is_empty() {
-        "used by no pool".to_owned()
+        "not used by any pool".to_owned()
     } else {
         servers.join(", ")
     };
@@ -40,7 +40,7 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
         _ = writeln!(text, "  {line}");
     }
     if status.instances.len() > 1 {
-        text.push_str("\nIf the primary is cut off\n");
+        text.push_str("\nIf a network partition isolates the primary\n");
         text.push_str(&cut_off(status));
     }
     text
@@ -69,7 +69,7 @@ fn instances(rows: &[InstanceRow]) -> String {
         ("HOST NAME", ColumnAlign::Left, &|row| row.host_name.clone()),
         ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
         ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
-        ("BEHIND", ColumnAlign::Right, &|row| {
+        ("LAG", ColumnAlign::Right, &|row| {
             lag(row.behind_bytes, row.behind_ms)
         }),
         ("KEYS", ColumnAlign::Right, &|row| {
@@ -94,7 +94,7 @@ pub(super) fn state(row: &InstanceRow) -> String {
     let answers = match row.state {
         InstanceState::Up => "up".to_owned(),
         InstanceState::Down => format!("down for {}", format_duration(row.down_ms.unwrap_or_default())),
-        InstanceState::Refuses => "refuses the login of the node, or has too many clients".to_owned(),
+        InstanceState::Refuses => "rejects the node's credentials, or has too many clients".to_owned(),
         InstanceState::Unknown => "not seen yet".to_owned(),
     };
     let successor = match (row.is_primary, row.state, row.unfit.as_str()) {
@@ -112,24 +112,24 @@ pub(super) fn state(row: &InstanceRow) -> String {
 fn cut_off(status: &GroupStatus) -> String {
     let next = match status.held_back.as_str() {
         "" => format!(
-            "The group has a new primary after about {}.",
+            "The group gets a new primary after about {}.",
             format_duration(status.down_after_ms)
         ),
-        why => format!("The nodes would not replace it: {why}."),
+        why => format!("The nodes would not fail over: {why}."),
     };
     match status.isolated_primary {
         IsolatedPrimary::TakesWrites => format!(
-            "  min-replicas-to-write is not set. Clients that still reach the old primary go on writing to it, and lose all\n  \
-             of these writes when another one becomes the primary. {next}\n  To limit that, on every instance:\n\n      \
+            "  min-replicas-to-write is not set. Clients that still reach the old primary keep writing to it, and lose all\n  \
+             of these writes when a replica is promoted. {next}\n  To limit the loss, run on every instance:\n\n      \
              CONFIG SET min-replicas-to-write 1\n      CONFIG REWRITE\n\n  \
-             The price: a primary whose replicas are all away takes no writes.\n"
+             The trade-off: a primary with no connected replicas refuses writes.\n"
         ),
         IsolatedPrimary::RefusesWrites => format!(
-            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds. What it took\n  \
-             until then is lost. {next}\n"
+            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds. Writes accepted\n  \
+             until then are lost. {next}\n"
         ),
         IsolatedPrimary::Unknown => {
-            "  There is no INFO of the primary, which would show min-replicas-to-write.\n".to_owned()
+            "  No INFO from the primary is available, so min-replicas-to-write is unknown.\n".to_owned()
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn group_table(rows: &[GroupLine<'_>], detail: PlanDetail, left_out: 
             of_load(line, |load| fullness(load.memory))
         }),
         ("POOL", ColumnAlign::Left, &|(row, ..)| row.pools.join(" ")),
-        ("WHY", ColumnAlign::Left, &|(row, ..)| row.condition.reason.clone()),
+        ("REASON", ColumnAlign::Left, &|(row, ..)| row.condition.reason.clone()),
     ];
     table(columns, rows, detail, ROWS_ALONE, "--full", left_out)
 }
@@ -47,7 +47,7 @@ fn pool_load(list: &GroupList) -> String {
     let Some(load) = list.load else { return String::new() };
     let (requests, clients) = (load.requests_per_second, count(load.clients, "client"));
     let text = format!(
-        "\nload at the primaries: {requests} requests/s, {clients}, memory {}\n",
+        "\nload on the primaries: {requests} requests/s, {clients}, memory {}\n",
         fullness(load.memory)
     );
     match list.uneven.as_str() {
@@ -80,7 +80,7 @@ pub(super) fn show_list(list: &GroupList, detail: PlanDetail) -> String {
         ("INSTANCE", ColumnAlign::Left, &|(_, row)| row.address.clone()),
         ("GROUP", ColumnAlign::Left, &|(group, _)| (*group).to_owned()),
         ("ROLE", ColumnAlign::Left, &|(_, row)| role(row).to_owned()),
-        ("BEHIND", ColumnAlign::Right, &|(_, row)| {
+        ("LAG", ColumnAlign::Right, &|(_, row)| {
             lag(row.behind_bytes, row.behind_ms)
         }),
         ("STATE", ColumnAlign::Left, &|(_, row)| state(row)),

@@ -94,9 +94,9 @@ pub(super) fn unknown(status: &FleetStatus, groups: &[&str], word: &str) -> Stri
     let with_it = names.iter().copied().find(|name| word.len() > 2 && name.contains(word));
     let hint = match with_it.or_else(|| closest(word, names.iter().copied())) {
         Some(meant) => format!("did you mean {meant}?"),
-        None => format!("there are the views {}", VIEWS.join(", ")),
+        None => format!("available views: {}", VIEWS.join(", ")),
     };
-    format!("there is no such group, pool, host, zone or region as '{word}': {hint}")
+    format!("there is no group, pool, host, zone or region named '{word}': {hint}")
 }
 
 /// Narrows a fleet status to the rows about one object.
@@ -242,7 +242,7 @@ mod tests {
             ("sigam", "did you mean sigma?"),
             ("node", "did you mean nodes?"),
             ("sessions", "did you mean cache-sessions-server001?"),
-            ("something", "there are the views groups, hosts, "),
+            ("something", "available views: groups, hosts, "),
         ] {
             let text = unknown(&status, &["orders-1", "cache-sessions-server001"], word);
             assert!(text.contains(meant), "{text}");

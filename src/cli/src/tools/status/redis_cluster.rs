@@ -21,7 +21,7 @@ pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: PlanDetail
     let health = match row.health {
         Health::Ok => "OK".to_owned(),
         Health::Degraded => format!("DEGRADED: {}", briefs.join(", ")),
-        Health::Unknown => "UNKNOWN: the node has not asked its nodes yet".to_owned(),
+        Health::Unknown => "UNKNOWN: its nodes have not been queried yet".to_owned(),
     };
     let mut text = head(&format!("redis cluster {} {health}", row.name), status.source.time_ms);
     let agree = format!("{} of {} agree", row.nodes_agreeing, count(row.nodes, "node"));
@@ -34,7 +34,7 @@ pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: PlanDetail
     ];
     text += &(Vec::from_iter(facts.into_iter().filter(|fact| !fact.is_empty())).join(", ") + "\n");
     if !status.source.is_current() {
-        text += &format!("no orders are given: {}\n", without_leader(&status.source));
+        text += &format!("its nodes are not reconfigured: {}\n", without_leader(&status.source));
     }
     let mut findings = String::new();
     status
@@ -70,7 +70,7 @@ fn nodes(rows: &[ClusterNodeRow], detail: PlanDetail) -> String {
     };
     let state = |row: &ClusterNodeRow| match (row.state, row.down_ms) {
         (InstanceState::Down, Some(ms)) => format!("down {}", format_duration(ms)),
-        (_, Some(ms)) => format!("silent {}", format_duration(ms)),
+        (_, Some(ms)) => format!("unreachable {}", format_duration(ms)),
         (InstanceState::Up, _) if row.in_sync => "in sync".to_owned(),
         (InstanceState::Up, _) if !row.is_primary && row.shard.is_some() => "not in sync".to_owned(),
         (InstanceState::Up, _) => "up".to_owned(),

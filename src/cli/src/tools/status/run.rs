@@ -35,7 +35,7 @@ const FOLLOW_UP_TIMEOUT: Duration = Duration::from_millis(800);
 #[error("there is no such group")]
 struct NoSuchGroup;
 
-const NOTHING_UNUSED: &str = "No instance is unused.\n";
+const NOTHING_UNUSED: &str = "No unused instances.\n";
 
 /// Runs `cfgserver status`. Returns the exit code.
 pub fn run(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
@@ -63,7 +63,7 @@ async fn unused(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Resul
             format!("{}   left {} at {date} {time} UTC\n", row.instance, row.group)
         };
         let lines: String = rows.iter().map(line).collect();
-        lines + "Stop them. To use one for another group: CFG REPLICA FORGET ip:port\n"
+        lines + "Stop them. To reuse one in another group: CFG REPLICA FORGET ip:port\n"
     })?;
     Ok(EXIT_OK)
 }
@@ -196,7 +196,7 @@ async fn ask<T: Document + DeserializeOwned>(
     };
     faults.iter().for_each(|fault| complain!("cfgserver: {fault}"));
     if !best.1 {
-        complain!("cfgserver: the leader does not reply: what only it knows is missing, such as proxies that fail");
+        complain!("cfgserver: the leader is not responding: data that only the leader has, such as failing proxies, is missing");
     }
     Ok(best)
 }

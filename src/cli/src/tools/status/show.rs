@@ -167,7 +167,7 @@ fn all_groups(groups: &GroupCounts) -> String {
     let columns: &[Column<'_, GroupCounts>] = &[
         ("GROUPS", ColumnAlign::Right, &|groups| groups.total().to_string()),
         ("OK", ColumnAlign::Right, &|groups| groups.ok.to_string()),
-        ("ONE COPY", ColumnAlign::Right, &|groups| groups.one_copy.to_string()),
+        ("NO REPLICA", ColumnAlign::Right, &|groups| groups.one_copy.to_string()),
         ("NO PRIMARY", ColumnAlign::Right, &|groups| {
             groups.no_primary.to_string()
         }),
@@ -180,7 +180,7 @@ fn all_groups(groups: &GroupCounts) -> String {
 
 fn pools(status: &FleetStatus, detail: PlanDetail, rows_max: usize, more: &str) -> String {
     if status.pools.is_empty() {
-        return "There are no pools. cfgserver apply makes them from a fleet file.\n".to_owned();
+        return "There are no pools. Define them in a fleet file and run cfgserver apply.\n".to_owned();
     }
     let others = PoolRow {
         name: "(no pool)".to_owned(),
@@ -194,7 +194,7 @@ fn pools(status: &FleetStatus, detail: PlanDetail, rows_max: usize, more: &str) 
         ("POOL", ColumnAlign::Left, &|pool| pool.name.clone()),
         ("SERVERS", ColumnAlign::Right, &|pool| pool.servers.to_string()),
         ("OK", ColumnAlign::Right, &|pool| pool.groups.ok.to_string()),
-        ("ONE COPY", ColumnAlign::Right, &|pool| pool.groups.one_copy.to_string()),
+        ("NO REPLICA", ColumnAlign::Right, &|pool| pool.groups.one_copy.to_string()),
         ("NO PRIMARY", ColumnAlign::Right, &|pool| {
             pool.groups.no_primary.to_string()
         }),
@@ -281,13 +281,13 @@ fn nodes(status: &FleetStatus) -> String {
 
 fn proxies(status: &FleetStatus, detail: PlanDetail) -> String {
     let proxies = match &status.proxies {
-        None if !status.source.is_current() => return "Only a leader knows the proxies.\n".to_owned(),
+        None if !status.source.is_current() => return "The proxy list is not available without a leader.\n".to_owned(),
         None => {
-            return "The proxies are not known: the leader did not reply, its version does not list them, or this user \
-                    lacks the permission +cfg|proxies.\n"
+            return "The proxy list is not available: the leader did not reply, its version does not provide it, or this user \
+                lacks the permission +cfg|proxies.\n"
                 .to_owned();
         }
-        Some(proxies) if proxies.is_empty() => return "No proxy is known.\n".to_owned(),
+        Some(proxies) if proxies.is_empty() => return "No proxies are known.\n".to_owned(),
         Some(proxies) => proxies,
     };
     let columns: &[Column<'_, ProxyRow>] = &[
@@ -307,13 +307,13 @@ fn proxies(status: &FleetStatus, detail: PlanDetail) -> String {
         }),
         ("STATE", ColumnAlign::Left, &|proxy| {
             let state = if proxy.is_agent_unreachable() {
-                "silent"
+                "unreachable"
             } else {
                 &proxy.state
             };
             match proxy.behind_ms() {
                 0 => state.to_owned(),
-                ms => format!("{state}, behind for {}", format_duration(ms)),
+                ms => format!("{state}, outdated for {}", format_duration(ms)),
             }
         }),
     ];
@@ -335,7 +335,7 @@ fn unrouted(proxies: &[ProxyRow], detail: PlanDetail) -> String {
         ("PROXY", ColumnAlign::Left, &|(proxy, _)| proxy.address.clone()),
         ("NOT ROUTED", ColumnAlign::Left, &|(_, row)| row.server.clone()),
         ("ADDRESS", ColumnAlign::Left, &|(_, row)| row.address.clone()),
-        ("WHY", ColumnAlign::Left, &|(_, row)| {
+        ("REASON", ColumnAlign::Left, &|(_, row)| {
             row.why.clone() + if row.fails { ", requests fail" } else { "" }
         }),
     ];
@@ -352,12 +352,12 @@ fn groups(status: &FleetStatus, detail: PlanDetail) -> String {
 
 fn replicas(status: &FleetStatus, detail: PlanDetail) -> String {
     if status.replicas.is_empty() {
-        return "No group has a replica, or the version of the node does not list them.\n".to_owned();
+        return "No group has a replica, or this node's version does not list them.\n".to_owned();
     }
     let columns: &[Column<'_, ReplicaRow>] = &[
         ("REPLICA", ColumnAlign::Left, &|row| row.address.clone()),
         ("GROUP", ColumnAlign::Left, &|row| row.group.clone()),
-        ("BEHIND", ColumnAlign::Right, &|row| {
+        ("LAG", ColumnAlign::Right, &|row| {
             lag(row.behind_bytes, row.behind_ms)
         }),
         ("STATE", ColumnAlign::Left, &|row| {
@@ -393,7 +393,7 @@ fn highest_lag(status: &FleetStatus) -> String {
 
 fn one_place(status: &FleetStatus, detail: PlanDetail) -> String {
     if status.one_place.is_empty() {
-        return "No group has all its instances in one place, as far as there are other hosts and zones.\n".to_owned();
+        return "No group has all its instances in one place where other hosts or zones are available.\n".to_owned();
     }
     let columns: &[Column<'_, ColocatedGroupRow>] = &[
         ("GROUP", ColumnAlign::Left, &|row| row.group.clone()),
@@ -408,7 +408,7 @@ fn one_place(status: &FleetStatus, detail: PlanDetail) -> String {
 pub(super) fn health_label(health: GroupHealth) -> &'static str {
     match health {
         GroupHealth::Ok => "ok",
-        GroupHealth::OneCopy => "one copy",
+        GroupHealth::OneCopy => "no replica",
         GroupHealth::NoPrimary => "no primary",
         GroupHealth::Unknown => "unknown",
     }
@@ -431,7 +431,7 @@ fn last_line(status: &FleetStatus) -> String {
             let parts: Vec<String> = parts.map(|(number, noun)| count(number, noun)).collect();
             format!("changes: {}, cfgserver changes", parts.join(", "))
         }
-        some => format!("changes: {} without a copy of the data yet", count(some, "instance")),
+        some => format!("changes: {} in initial sync", count(some, "instance")),
     }];
     if !status.notes.iter().any(|note| note.what == "override") {
         parts.push("overrides: none".to_owned());
@@ -463,7 +463,7 @@ fn applied(since: &SinceApply, now: Timestamp) -> String {
     }
 }
 
-const NONE: &str = "The fleet file has no regions: docs/regions.md says how to name them.\n";
+const NONE: &str = "The fleet file has no regions: see docs/multi-region/active-passive.md for how to define them.\n";
 
 pub(super) fn regions(status: &FleetStatus) -> String {
     if status.regions.is_empty() {
@@ -475,7 +475,7 @@ pub(super) fn regions(status: &FleetStatus) -> String {
         ("REPLICAS", ColumnAlign::Right, &|region| region.replicas.to_string()),
         ("IN SYNC", ColumnAlign::Right, &|region| region.in_sync.to_string()),
         (
-            "FURTHEST BEHIND",
+            "HIGHEST LAG",
             ColumnAlign::Left,
             &|region| match region.furthest.as_str() {
                 "" => String::new(),
@@ -509,14 +509,14 @@ pub(super) fn regions(status: &FleetStatus) -> String {
     }
     for region in status.regions.iter().filter(|region| region.away > 0) {
         let groups_are = count_are(region.away, "group");
-        _ = writeln!(text, "{groups_are} away from {}: cfgserver region home", name(region));
+        _ = writeln!(text, "{groups_are} outside home region {}: cfgserver region home", name(region));
     }
     for region in &status.regions {
         for (keeper, groups) in &region.keepers {
             let groups = count(*groups, "group");
             _ = writeln!(
                 text,
-                "The keeper {keeper} passes the writes of {groups} in {} on.",
+                "Keeper {keeper} forwards the writes of {groups} in {}.",
                 name(region)
             );
         }
@@ -533,7 +533,7 @@ pub(super) fn regions(status: &FleetStatus) -> String {
     for region in status.regions.iter().filter(|region| !region.taken_over_by.is_empty()) {
         _ = writeln!(
             text,
-            "{} is given up: {} takes its groups over.",
+            "{} was declared lost: {} takes over its groups.",
             name(region),
             region.taken_over_by
         );

@@ -98,9 +98,9 @@ impl PoolClassification {
     fn leave_out_reads(&mut self, name: &PoolName, versions: &[PoolDefinition<'_>]) {
         for PoolDefinition { file, line, .. } in versions {
             self.notes.push(format!(
-                "{file}:{line}: pool {name} is left out: all its servers are replicas at present, so it is for reads. The agent \
-                 leaves its addresses alone with for-reads = [\"{name}\"] in [pools]. If these are old addresses of primaries, \
-                 correct them and import again"
+                "{file}:{line}: pool {name} was skipped: all its servers are currently replicas, so it is a read pool. With \
+                 for-reads = [\"{name}\"] in [pools], the agent leaves its addresses unchanged. If these are outdated primary \
+                 addresses, correct them and import again"
             ));
         }
     }
@@ -120,9 +120,9 @@ impl PoolClassification {
                     let (file, line) = (version.file, version.line);
                     let other = variants[0].file.unwrap_or("the cluster");
                     self.notes.push(format!(
-                        "{file}:{line}: pool {name} is another one than in {other}: {conflict}. Here it is imported as {new}, and \
-                         the agents of its proxies need {name} = \"{new}\" in [pools]. If one of the files is old, import \
-                         without it"
+                        "{file}:{line}: pool {name} is not the same pool as in {other}: {conflict}. It is imported as {new}, \
+                         and the agents of its proxies need {name} = \"{new}\" in [pools]. If one of the files is outdated, \
+                         import without it"
                     ));
                     variants.push(DistinctPool::new(new));
                     variants.len() - 1
@@ -130,8 +130,8 @@ impl PoolClassification {
             };
             if version.has_replicas_only {
                 self.notes.push(format!(
-                    "{}:{}: all servers of pool {name} are replicas at present, and the agent will replace them by their \
-                     primaries. If the pool is for reads there, its agent needs for-reads = [\"{name}\"] in [pools]",
+                    "{}:{}: all servers of pool {name} are currently replicas, and the agent will replace them with their \
+                     primaries. If this is a read pool, its agent needs for-reads = [\"{name}\"] in [pools]",
                     version.file, version.line
                 ));
             }
@@ -159,7 +159,7 @@ impl PoolClassification {
                     false => (file, other, address),
                 };
                 self.notes.push(format!(
-                    "{file}: server {server} of pool {} is at {old}, which does not answer: taken for an old address of {new}",
+                    "{file}: server {server} of pool {} is at {old}, which is not responding: assuming it is an old address of {new}",
                     variant.name
                 ));
                 self.stale_addresses.insert((variant.name.clone(), server, old));
@@ -191,7 +191,7 @@ impl<'f> DistinctPool<'f> {
                     AddressRelation::StaleAddress => {}
                     AddressRelation::DistinctServers(why) => {
                         conflict = Some(format!(
-                            "server {server} is at {address} here, and at {other} there, and {why}"
+                            "server {server} is at {address} here but at {other} there, and {why}"
                         ));
                     }
                 }

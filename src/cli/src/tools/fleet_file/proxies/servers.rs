@@ -51,7 +51,7 @@ impl ImportContext {
         let address = |text: &String| {
             if text.starts_with('/') {
                 return Err(format!(
-                    "server {text} is a Unix socket, which nothing but its own host can reach"
+                    "server {text} is a Unix socket, which is only reachable from its own host"
                 ));
             }
             let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
@@ -184,7 +184,7 @@ impl<'a> ServerIndex<'a> {
         match self.known.info_replies.get(&address) {
             None => AddressRelation::StaleAddress,
             Some(ServerInfoReply::Info(info)) if follows(info) => AddressRelation::SameGroup,
-            Some(_) => AddressRelation::DistinctServers(format!("{address} is no instance of group {group}")),
+            Some(_) => AddressRelation::DistinctServers(format!("{address} is not an instance of group {group}")),
         }
     }
 }
@@ -201,7 +201,7 @@ fn relation((one, info): (Address, &InstanceInfo), (other, others): (Address, &I
         return AddressRelation::SameGroup;
     }
     AddressRelation::DistinctServers(match is_copy {
-        true => "neither of them follows the other".to_owned(),
+        true => "neither replicates from the other".to_owned(),
         false => "both are primaries".to_owned(),
     })
 }
@@ -210,6 +210,6 @@ fn relation((one, info): (Address, &InstanceInfo), (other, others): (Address, &I
 /// treated as a stale address.
 fn unclear(address: Address, why: &str) -> AddressRelation {
     AddressRelation::DistinctServers(format!(
-        "{address} does not show whether they are one ({why}): --auth-pass-file"
+        "{address} could not be checked to see if they are in the same group ({why}): use --auth-pass-file"
     ))
 }

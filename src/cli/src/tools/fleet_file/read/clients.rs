@@ -14,7 +14,7 @@ impl FleetParser {
             _ => Vec::new(),
         };
         if listed.is_empty() {
-            let fault = "clients: expected { \"10.1.0.0/24\" = \"rw\" }. Without clients, everybody is served";
+            let fault = "clients: expected { \"10.1.0.0/24\" = \"rw\" }. Omit clients to allow all clients";
             self.fault(source, entry.at, fault);
         }
         let (mut clients, mut places) = (PoolAllowlist::default(), Vec::new());
@@ -23,7 +23,7 @@ impl FleetParser {
             let fault = match one(&entry) {
                 Ok((range, rights)) => {
                     places.push((range, entry.at));
-                    (!clients.put(range, rights)).then(|| format!("{range} is there twice"))
+                    (!clients.put(range, rights)).then(|| format!("{range} is listed twice"))
                 }
                 Err(fault) => Some(fault),
             };

@@ -12,7 +12,7 @@ pub(super) const OPTIONS: [&str; 1] = ["pools"];
 impl FleetParser {
     pub(super) fn joined(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(section)) = (PoolName::new(entry.name), entry.value) else {
-            let fault = "expected [joined.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
+            let fault = "expected [joined.NAME]; a name is 1 to 255 bytes of printable ASCII without spaces or commas";
             return self.fault(source, entry.at, fault);
         };
         if !self.note(source, entry.at, &[SECTION, name.as_str()]) {
@@ -39,6 +39,6 @@ fn pools(value: &DeValue<'_>) -> Result<[PoolName; 2], String> {
         .map(|name| PoolName::new(name.trim()).map_err(|error| error.to_string()));
     match <[PoolName; 2]>::try_from(names.collect::<Result<Vec<_>, _>>()?) {
         Ok([one, other]) if one != other => Ok([one, other]),
-        _ => Err("expected two pools, each in a region of its own".to_owned()),
+        _ => Err("expected two pools in different regions".to_owned()),
     }
 }

@@ -30,7 +30,7 @@ pub(super) const SERVER: [&str; 5] = ["name", "weight", "instances", "group", "p
 impl FleetParser {
     pub(super) fn pool(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(pool)) = (PoolName::new(entry.name), entry.value) else {
-            let fault = "expected [pools.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
+            let fault = "expected [pools.NAME]; a name is 1 to 255 bytes of printable ASCII without spaces or commas";
             return self.fault(source, entry.at, fault);
         };
         if !self.note(source, entry.at, &["pools", name.as_str()]) {
@@ -129,7 +129,7 @@ impl FleetParser {
             self.fault(
                 source,
                 at,
-                "a server is { name = \"...\", instances = [...] }, or has a group",
+                "expected a server: { name = \"...\", instances = [...] }, or with group instead of instances",
             );
             return None;
         };
@@ -159,16 +159,16 @@ impl FleetParser {
             return None;
         }
         let Some(name) = name else {
-            self.fault(source, at, "a server needs its name in the ring: name = \"...\"");
+            self.fault(source, at, "a server needs a name for the hash ring: name = \"...\"");
             return None;
         };
         if instances.is_some() && group.is_some() {
-            let fault = format!("server {name} has instances and a group: leave one out");
+            let fault = format!("server {name} has both instances and group: remove one of them");
             self.fault(source, at, fault);
             return None;
         }
         let Some(group) = group.or_else(|| pool.group_name_for(&name).ok()) else {
-            let fault = format!("server {name}: no group can be called {pool}-{name}: write group = \"...\"");
+            let fault = format!("server {name}: {pool}-{name} is not a valid group name: set group = \"...\"");
             self.fault(source, at, fault);
             return None;
         };
@@ -191,7 +191,7 @@ fn named<T, E: ToString>(value: &DeValue<'_>, new: impl Fn(&str) -> Result<T, E>
 fn word<T>(value: &DeValue<'_>, named: fn(&str) -> Option<T>, known: &[&str]) -> Result<T, String> {
     let word = text(value).unwrap_or_default().to_ascii_lowercase();
     named(&word).ok_or_else(|| match closest(&word, known.iter().copied()) {
-        Some(meant) => format!("there is no '{word}'; did you mean {meant}?"),
-        None => format!("there is no '{word}'; it is one of {}", known.join(", ")),
+        Some(meant) => format!("unknown value '{word}'; did you mean {meant}?"),
+        None => format!("unknown value '{word}'; expected one of {}", known.join(", ")),
     })
 }

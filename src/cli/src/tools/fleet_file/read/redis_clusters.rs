@@ -23,7 +23,7 @@ impl FleetParser {
     pub(super) fn redis_cluster(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(section)) = (RedisClusterName::new(entry.name), entry.value) else {
             let fault =
-                "expected [redis-clusters.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
+                "expected [redis-clusters.NAME]; a name is 1 to 255 bytes of printable ASCII without spaces or commas";
             return self.fault(source, entry.at, fault);
         };
         if !self.note(source, entry.at, &[SECTION, name.as_str()]) {

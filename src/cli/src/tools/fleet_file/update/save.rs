@@ -39,13 +39,13 @@ pub fn update_files(files: &[PathBuf], nodes: &ClusterClient) -> anyhow::Result<
         say(&format!("{} was changed.\n", file.path.display()));
     }
     match (changed.is_empty(), known.has_edits(&parsed.fleet)) {
-        (true, false) => say(&format!("{names} says what is there: nothing was changed.\n")),
+        (true, false) => say(&format!("{names} already matches the cluster: nothing was changed.\n")),
         (true, true) => say("Nothing was changed.\n"),
         (false, _) => {}
     }
     if known.has_edits(&parsed.fleet) {
         nodes.print(&format!(
-            "Edits that are not applied yet stay: cfgserver plan {names}\n"
+            "Edits that have not been applied yet were kept: cfgserver plan {names}\n"
         ));
     }
     Ok(EXIT_OK)
@@ -61,7 +61,7 @@ fn save(sources: &[SourceFile], changed: &[SourceFile]) -> anyhow::Result<()> {
     }
     for source in sources {
         if fs::read(&source.path).ok().as_ref() != Some(&source.content) {
-            bail!("{} was changed meanwhile: run this again", source.path.display());
+            bail!("{} was modified in the meantime: run the command again", source.path.display());
         }
     }
     for (file, pending) in changed.iter().zip(pending) {

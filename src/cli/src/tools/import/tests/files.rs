@@ -55,23 +55,23 @@ fn a_whole_file_becomes_a_plan_that_shows_no_secret() {
 + orders-1: monitor 10.0.1.1:6379, quorum 2
     mode observe, auth-pass ******, auth-user watcher, down-after-milliseconds 5000, failover-timeout 180000, \
 master-reboot-down-after-period 0, parallel-syncs 1, rename-command config=guessme
-    replicas known there: 10.0.1.2:6379, 10.0.1.3:6379
-    Sentinels that have it: 3; stop them all before mode manage
-    note: notification-script is not taken over: the nodes were started without --deny-scripts-reconfig no
+    known replicas: 10.0.1.2:6379, 10.0.1.3:6379
+    Sentinels monitoring it: 3; stop them all before switching to manage mode
+    note: notification-script is not imported: the nodes were started without --deny-scripts-reconfig no
 + sessions: monitor 10.0.2.1:6380, quorum 2
     mode observe, down-after-milliseconds 30000, failover-timeout 60000, master-reboot-down-after-period 0, parallel-syncs 2
-    note: quorum 5 is more than the number of nodes (3): it becomes 2, their majority
+    note: quorum 5 exceeds the number of nodes (3): lowered to 2, a majority
 
-Not taken over from the file:
-  line 3: port: cfgserver serve has --listen for this
-  line 4: bind: cfgserver serve has --listen for this
+Not imported from the file:
+  line 3: port: use cfgserver serve --listen instead
+  line 4: bind: use cfgserver serve --listen instead
   line 5: daemonize: a node stays in the foreground: let the service manager run it
-  line 6: protected-mode: ignored, it means nothing to a node
-  line 20: ids and epochs of Sentinels: ignored, the cluster has its own
-  line 29: announce-ip: tell each node its own with SENTINEL CONFIG SET
-  line 30: sentinel-pass: the nodes have --cluster-secret-file for this
+  line 6: protected-mode: ignored, does not apply to cfgserver
+  line 20: Sentinel ids and epochs: ignored, the cluster has its own
+  line 29: announce-ip: set it on each node with SENTINEL CONFIG SET
+  line 30: sentinel-pass: use --cluster-secret-file on the nodes instead
 
-groups: 2 to monitor, 0 to set, 0 as they are
+groups: 2 to monitor, 0 to set, 0 unchanged
 ";
     assert_eq!(plan.to_text(), expected);
     let requests = plan.groups[0].requests();
@@ -94,28 +94,28 @@ groups: 2 to monitor, 0 to set, 0 as they are
 fn every_refused_line_is_told_with_its_number_and_without_its_words() {
     let group = "sentinel monitor a 10.0.0.1 6379 2\n";
     for (line, fault) in [
-        ("dance on", "this is no directive of Redis or Sentinel"),
-        ("sentinel", "this is no directive of Sentinel's"),
-        ("sentinel dance a", "this is no directive of Sentinel's"),
-        ("port", "port: wrong number of values"),
-        ("port 1 2", "port: wrong number of values"),
+        ("dance on", "unknown Redis or Sentinel directive"),
+        ("sentinel", "unknown Sentinel directive"),
+        ("sentinel dance a", "unknown Sentinel directive"),
+        ("port", "port: wrong number of arguments"),
+        ("port 1 2", "port: wrong number of arguments"),
         (
             "port 1 # ours",
-            "port: wrong number of values (Redis knows comments on lines of their own only)",
+            "port: wrong number of arguments (Redis only allows comments on their own line)",
         ),
-        ("include", "include: wrong number of values"),
-        ("sentinel monitor a 10.0.0.1 6379", "wrong number of values: 4 needed"),
+        ("include", "include: wrong number of arguments"),
+        ("sentinel monitor a 10.0.0.1 6379", "wrong number of arguments: expected 4"),
         (
             "sentinel monitor b 10.0.0.1 6379 2 # x",
-            "wrong number of values: 4 needed (Redis knows comments on lines of their own only)",
+            "wrong number of arguments: expected 4 (Redis only allows comments on their own line)",
         ),
         (
             "sentinel monitor a 10.0.0.2 6379 2",
-            "monitor: group a stands twice in the file",
+            "monitor: group a is defined twice",
         ),
-        ("sentinel monitor b 10.0.0.1 0 2", "monitor: this is no host and port"),
-        ("sentinel monitor b 10.0.0.1 x 2", "monitor: this is no host and port"),
-        ("sentinel monitor b a,b 1 2", "monitor: this is no host and port"),
+        ("sentinel monitor b 10.0.0.1 0 2", "monitor: invalid host or port"),
+        ("sentinel monitor b 10.0.0.1 x 2", "monitor: invalid host or port"),
+        ("sentinel monitor b a,b 1 2", "monitor: invalid host or port"),
         (
             "sentinel monitor b 10.0.0.1 1 0",
             "monitor: the quorum must be 1 or greater",
@@ -136,24 +136,24 @@ fn every_refused_line_is_told_with_its_number_and_without_its_words() {
             "sentinel auth-pass b hush",
             "there is no 'sentinel monitor' line for this group",
         ),
-        ("sentinel auth-pass a", "wrong number of values: 2 needed"),
-        ("sentinel auth-pass a \"hush", "the quotes do not pair up"),
+        ("sentinel auth-pass a", "wrong number of arguments: expected 2"),
+        ("sentinel auth-pass a \"hush", "unbalanced quotes"),
         (
             "sentinel auth-pass a \"hu\\nsh\"",
-            "auth-pass: control characters are not taken over",
+            "auth-pass: control characters are not supported",
         ),
-        ("sentinel auth-pass a \"hush\\xff\"", "auth-pass: this is no UTF-8"),
+        ("sentinel auth-pass a \"hush\\xff\"", "auth-pass: not valid UTF-8"),
         (
             "sentinel down-after-milliseconds a 0",
             "down-after-milliseconds: must be 1 or more",
         ),
         (
             "sentinel down-after-milliseconds a 9",
-            "down-after-milliseconds: the unit is milliseconds, and the least is 10",
+            "down-after-milliseconds: the unit is milliseconds, and the minimum is 10",
         ),
         (
             "sentinel down-after-milliseconds a 5s",
-            "down-after-milliseconds: this is no number",
+            "down-after-milliseconds: not a number",
         ),
         ("sentinel failover-timeout a -1", "failover-timeout: must be 1 or more"),
         ("sentinel parallel-syncs a -1", "parallel-syncs: must be 0 or more"),
@@ -165,30 +165,30 @@ fn every_refused_line_is_told_with_its_number_and_without_its_words() {
             "sentinel master-reboot-down-after-period a -1",
             "master-reboot-down-after-period: must be 0 or more",
         ),
-        ("sentinel myid 12", "myid: this is no id of a Sentinel"),
-        ("sentinel current-epoch x", "current-epoch: this is no number"),
-        ("sentinel config-epoch a x", "config-epoch: this is no number"),
+        ("sentinel myid 12", "myid: not a valid Sentinel id"),
+        ("sentinel current-epoch x", "current-epoch: not a number"),
+        ("sentinel config-epoch a x", "config-epoch: not a number"),
         ("sentinel leader-epoch a -1", "leader-epoch: must be 0 or more"),
         (
             "sentinel known-replica a 10.0.0.1 x",
-            "known-replica: this is no host and port",
+            "known-replica: invalid host or port",
         ),
         (
             "sentinel known-sentinel a 10.0.0.1",
-            "wrong number of values: 3 to 4 needed",
+            "wrong number of arguments: expected 3 to 4",
         ),
         (
             "sentinel known-sentinel a 10.0.0.1 0 x",
-            "known-sentinel: this is no host and port",
+            "known-sentinel: invalid host or port",
         ),
-        ("sentinel announce-port 65536", "announce-port: this is no port"),
+        ("sentinel announce-port 65536", "announce-port: not a valid port"),
         (
             "sentinel resolve-hostnames maybe",
-            "resolve-hostnames: yes or no is needed",
+            "resolve-hostnames: expected yes or no",
         ),
         (
             "sentinel deny-scripts-reconfig 1",
-            "deny-scripts-reconfig: yes or no is needed",
+            "deny-scripts-reconfig: expected yes or no",
         ),
     ] {
         assert_eq!(faults(&format!("{group}\n{line}\n")), [format!("3: {fault}")], "{line}");
@@ -205,14 +205,14 @@ fn every_refused_line_is_told_with_its_number_and_without_its_words() {
     assert_eq!(
         faults("x\nport\n\ny z"),
         [
-            "1: this is no directive of Redis or Sentinel",
-            "2: port: wrong number of values",
-            "4: this is no directive of Redis or Sentinel"
+            "1: unknown Redis or Sentinel directive",
+            "2: port: wrong number of arguments",
+            "4: unknown Redis or Sentinel directive"
         ]
     );
     assert_eq!(
         parse_conf(b"port 1\0").unwrap_err()[0].to_string(),
-        "line 1: this is no text"
+        "line 1: the line contains binary data"
     );
 }
 

@@ -91,7 +91,7 @@ fn what_a_running_sentinel_repeats_in_its_own_file_is_no_fault() {
     .source;
     assert_eq!(
         source.refused[0].errors[0].to_string(),
-        "y line 1: monitor: group a stands twice in the file"
+        "y line 1: monitor: group a is defined twice"
     );
 }
 
@@ -103,7 +103,7 @@ fn a_missing_file_is_one_fault_and_a_line_is_told_with_its_file() {
     );
     assert_eq!(
         faults(&[("own", "include x"), ("x", "port 1\ndance")]),
-        ["x:2: this is no directive of Redis or Sentinel"]
+        ["x:2: unknown Redis or Sentinel directive"]
     );
 }
 
@@ -112,7 +112,7 @@ fn a_file_that_includes_itself_is_one_fault() {
     for own in ["include own", "include own\ninclude own", "include *"] {
         let faults = faults(&[("own", own), ("x", "include *")]);
         assert!(
-            faults.len() == 1 && faults[0].contains("one includes itself"),
+            faults.len() == 1 && faults[0].contains("a file includes itself"),
             "{faults:?}"
         );
     }

@@ -43,12 +43,12 @@ fn a_live_sentinel_is_taken_over_without_what_it_does_not_tell() {
     let text = plan(live).to_text();
     for part in [
         "+ a: monitor 10.0.0.1:6379, quorum 2\n    mode observe, down-after-milliseconds 5000, failover-timeout 60000, parallel-syncs 1\n",
-        "replicas known there: 10.0.0.2:6379\n",
-        "Sentinels that have it: 3;",
+        "known replicas: 10.0.0.2:6379\n",
+        "Sentinels monitoring it: 3;",
         "note: master-reboot-down-after-period, auth-user, auth-pass and rename-command cannot be read from a live Sentinel",
-        "note: notification-script is not taken over: the nodes were started without",
-        "note: a failover is in progress there",
-        "note: its primary is down there",
+        "note: notification-script is not imported: the nodes were started without",
+        "note: the Sentinel reports a failover in progress",
+        "note: the Sentinel reports the primary as down",
     ] {
         assert!(text.contains(part), "{part} is not in {text}");
     }

@@ -81,7 +81,7 @@ fn scripts_are_taken_over_where_the_nodes_run_them() {
     assert!(plan.is_done(), "{}", plan.to_text());
     assert!(
         plan.to_text()
-            .contains("note: client-reconfig-script is not taken over"),
+            .contains("note: client-reconfig-script is not imported"),
         "{}",
         plan.to_text()
     );
@@ -174,7 +174,7 @@ fn a_group_elsewhere_is_refused_unless_it_shall_be_replaced() {
         panic!("not refused");
     };
     assert!(
-        why.contains("10.0.0.7:6379") && why.contains("a replica there") && why.contains("--replace"),
+        why.contains("10.0.0.7:6379") && why.contains("a replica in the cluster") && why.contains("--replace"),
         "{why}"
     );
     let ImportChange::Refused(why) = change(ONE, &replica, &ImportOptions::default()) else {
@@ -239,14 +239,14 @@ fn what_the_cluster_cannot_have_is_refused() {
         other => panic!("{other:?}"),
     };
     let other = having("b", "10.0.0.1:6379", &[]);
-    assert_eq!(refused(ONE, &other), "10.0.0.1:6379 belongs to group b of the cluster");
+    assert_eq!(refused(ONE, &other), "10.0.0.1:6379 belongs to group b in the cluster");
     let replica = refused("sentinel monitor a 10.9.9.9 6379 2", &other);
-    assert_eq!(replica, "10.9.9.9:6379 belongs to group b of the cluster");
+    assert_eq!(replica, "10.9.9.9:6379 belongs to group b in the cluster");
     let both = format!("{ONE}sentinel monitor b 10.0.0.1 6379 2");
     let plan = ImportPlan::new(&parsed(&both), &empty(3), &ImportOptions::default());
     assert!(plan.is_refused());
     assert!(matches!(&plan.groups[0].change, ImportChange::Monitor(new) if new.replaces.is_none()));
-    assert!(matches!(&plan.groups[1].change, ImportChange::Refused(why) if why.contains("group a as well")));
+    assert!(matches!(&plan.groups[1].change, ImportChange::Refused(why) if why.contains("group a has the same address")));
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn only_the_groups_that_are_asked_for_are_planned() {
     };
     let plan = ImportPlan::new(&parsed(text), &empty(1), &options(&["a-*"]));
     assert_eq!((plan.groups.len(), plan.left_out), (2, 1));
-    assert!(plan.summary().ends_with("1 not asked for"));
+    assert!(plan.summary().ends_with("1 excluded"));
     let plan = ImportPlan::new(&parsed(text), &empty(1), &options(&["a-[2-9]", "b"]));
     assert_eq!(
         plan.groups.iter().map(|group| group.name.as_str()).collect::<Vec<_>>(),

@@ -19,7 +19,7 @@ fn a_wrong_line_of_one_group_refuses_that_group_only() {
         ("sentinel failover-timeout b 0", "failover-timeout: must be 1 or more"),
         (
             "sentinel monitor b 10.0.0.9 6379 2",
-            "monitor: group b stands twice in the file",
+            "monitor: group b is defined twice",
         ),
     ] {
         let mut plan = plan(&format!("{TWO}{line}"), &ImportOptions::default());
@@ -53,7 +53,7 @@ fn groups_are_left_out_by_name_also_where_they_are_refused() {
     };
     let plan = plan(&format!("{TWO}sentinel failover-timeout b x"), &options);
     assert!(
-        !plan.is_refused() && plan.summary().ends_with("1 not asked for"),
+        !plan.is_refused() && plan.summary().ends_with("1 excluded"),
         "{}",
         plan.summary()
     );
@@ -149,7 +149,7 @@ fn refused_lines_can_be_skipped_and_are_told() {
     let source = read(&format!("{TWO}dance on\n")).skip_refused();
     let text = ImportPlan::new(&source, &empty(3), &ImportOptions::default()).to_text();
     assert!(
-        text.contains("  line 3: refused, this is no directive of Redis or Sentinel\n")
+        text.contains("  line 3: refused, unknown Redis or Sentinel directive\n")
             && text.contains("+ b: monitor"),
         "{text}"
     );
@@ -190,7 +190,7 @@ fn a_script_that_a_node_does_not_have_is_named_with_what_to_do() {
     };
     let plan = ImportPlan::new(&source, &present, &options).to_text();
     assert!(
-        plan.contains("notification-script is not taken over: --without-scripts"),
+        plan.contains("notification-script is not imported: --without-scripts"),
         "{plan}"
     );
 }

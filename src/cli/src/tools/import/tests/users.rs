@@ -93,11 +93,11 @@ fn a_cluster_that_serves_clients_without_a_login_stays_open() {
     assert!(plan.is_done());
     let text = plan.to_text();
     assert!(
-        text.contains("= user default: requirepass is not taken over") && text.contains("--users takes it over"),
+        text.contains("= user default: requirepass is not imported") && text.contains("--users imports it"),
         "{text}"
     );
     assert!(
-        text.ends_with("users: 0 to set, 0 as they are, 2 not taken over (--users)\n"),
+        text.ends_with("users: 0 to set, 0 unchanged, 2 not imported (--users)\n"),
         "{text}"
     );
 }
@@ -107,7 +107,7 @@ fn a_wrong_line_is_refused_without_its_words() {
     for (line, fault) in [
         ("user app on hush", "user: Syntax error"),
         ("user app on (+ping", "user: a selector is not closed"),
-        ("user app on\nuser app off", "user: stands twice"),
+        ("user app on\nuser app off", "user: defined twice"),
         ("user \"a b\" on", "user: a user name is"),
     ] {
         let faults = parse_conf(line.as_bytes()).unwrap_err();
@@ -140,7 +140,7 @@ fn an_acl_file_replaces_the_required_password() {
     assert!(
         faults[0]
             .to_string()
-            .contains("aclfile: Redis takes users from one place"),
+            .contains("aclfile: Redis does not allow it together with user directives"),
         "{faults:?}"
     );
 }
