@@ -15,7 +15,7 @@ pub fn hex<const BYTES: usize>() -> io::Result<String> {
 
 #[cfg(not(feature = "sim"))]
 fn fill(bytes: &mut [u8]) -> io::Result<()> {
-    getrandom::fill(bytes).map_err(|error| io::Error::other(format!("no random numbers: {error}")))
+    getrandom::fill(bytes).map_err(|error| io::Error::other(format!("cannot get random numbers: {error}")))
 }
 
 #[cfg(feature = "sim")]

@@ -54,7 +54,7 @@ impl Secret {
         }
         if metadata.permissions().mode() & Self::OTHERS != 0 {
             return Err(refuse(
-                "every user of this machine has access to it, remove that (chmod o-rwx)",
+                "is accessible to all users of this machine: restrict its permissions (chmod o-rwx)",
             ));
         }
         if metadata.len() > Self::BYTES_MAX {

@@ -34,7 +34,7 @@ text_type!(GroupName, GroupNameError);
 
 /// Why a text is not a group name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a group name is 1 to 255 bytes of printable ASCII without space and comma")]
+#[error("a group name must be 1 to 255 bytes of printable ASCII without spaces or commas")]
 pub struct GroupNameError;
 
 impl GroupName {

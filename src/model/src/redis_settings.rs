@@ -74,7 +74,7 @@ pub fn find(name: &str) -> Option<&'static RedisSetting> {
 pub fn check(name: &str, value: &str) -> Result<(&'static str, String), String> {
     match find(name).filter(|row| CLUSTER_TABLE.contains(row)) {
         Some(_) => Err(format!(
-            "'{name}' is for Redis Cluster, which has no groups: write it below [redis-clusters.NAME.redis]"
+            "'{name}' is a Redis Cluster setting and does not apply to groups: set it under [redis-clusters.NAME.redis]"
         )),
         None => check_for_cluster(name, value),
     }
@@ -93,7 +93,7 @@ pub fn check_for_cluster(name: &str, value: &str) -> Result<(&'static str, Strin
         return Err(match closest(name, names) {
             Some(meant) => format!("there is no Redis setting '{name}'; did you mean {meant}?"),
             None => {
-                format!("the Redis setting '{name}' is not among those that a fleet can have: set it in redis.conf")
+                format!("the Redis setting '{name}' cannot be managed in the fleet file: set it in redis.conf")
             }
         });
     };
@@ -130,9 +130,9 @@ mod tests {
             ("requirepass", "x", "password"),
             ("slaveof", "no one", "SENTINEL FAILOVER"),
             ("appendonly", "yes", "starts empty"),
-            ("xyzzy", "1", "is not among those"),
+            ("xyzzy", "1", "cannot be managed in the fleet file"),
             ("maxmemory-policy", "lru", "noeviction, allkeys-lru"),
-            ("timeout", "-1", "a number from 0"),
+            ("timeout", "-1", "a number of at least 0"),
         ] {
             let fault = check(name, value).unwrap_err();
             assert!(fault.contains(part), "{fault}");

@@ -64,7 +64,7 @@ pub struct HashTag(Arc<str>);
 text_type!(HashTag, HashTagError);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a hash tag is two characters, such as \"{{}}\"")]
+#[error("a hash tag must be two characters, such as \"{{}}\"")]
 pub struct HashTagError;
 
 impl HashTag {

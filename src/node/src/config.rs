@@ -138,7 +138,7 @@ impl ServeConfig {
         {
             let count = peers.len();
             warnings.push(format!(
-                "a cluster of {count} nodes survives no more failures than one of {}",
+                "a cluster of {count} nodes tolerates no more failures than one of {}",
                 count - 1
             ));
         }
@@ -146,7 +146,7 @@ impl ServeConfig {
             && proxy_listen.port() == self.advertise.port
         {
             warnings.push(format!(
-                "other nodes connect to {}, but proxy-listen {proxy_listen} has the same port and accepts no nodes",
+                "other nodes connect to {}, but proxy-listen {proxy_listen} uses the same port and does not accept connections from nodes",
                 self.advertise
             ));
         }
@@ -154,8 +154,7 @@ impl ServeConfig {
             let warning = if secret.bytes() == previous.bytes() {
                 "cluster-secret-file and previous-cluster-secret-file hold the same secret"
             } else {
-                "the former cluster secret is accepted too: remove previous-cluster-secret-file when every node has the \
-                 new one"
+                "the previous cluster secret is still accepted: remove previous-cluster-secret-file once every node has the new one"
             };
             warnings.push(warning.to_owned());
         }

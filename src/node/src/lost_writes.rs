@@ -92,13 +92,13 @@ impl LostWritesFolder {
             if size > self.bytes_max {
                 let limit = self.bytes_max;
                 return Err(io::Error::other(format!(
-                    "they are larger than the limit of {limit} bytes"
+                    "the lost writes exceed the limit of {limit} bytes"
                 )));
             }
             self.make_room(size, path)?;
             file.write_all(&part)?;
             let next = parts.blocking_recv();
-            part = next.ok_or_else(|| io::Error::other("they were not all read"))?;
+            part = next.ok_or_else(|| io::Error::other("the lost writes were not read completely"))?;
         }
         // Not synced: the instance waits, and a power cut on this node as well would have to come within seconds.
         Ok(())
@@ -128,7 +128,7 @@ impl LostWritesFolder {
             if all <= self.bytes_max {
                 break;
             }
-            tracing::warn!(target: "cfgserver::control", file = %path.display(), "lost writes removed: the limit of all files is reached");
+            tracing::warn!(target: "cfgserver::control", file = %path.display(), "lost-writes file removed: total size limit reached");
             match fs::remove_file(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => all -= size,
@@ -198,7 +198,7 @@ mod tests {
     fn writes_that_were_not_all_read_are_not_saved() {
         let (_dir, folder) = folder(100);
         let error = write(&folder, "a.resp", &["one ", "two"]).unwrap_err().to_string();
-        assert!(error.contains("not all read"), "{error}");
+        assert!(error.contains("not read completely"), "{error}");
         assert_eq!(fs::read_dir(&folder.path).unwrap().count(), 0);
     }
 

@@ -131,7 +131,7 @@ impl FdBudget {
         warn!(
             target: "cfgserver::app", connections_max = count, configured = self.configured.connections_max,
             open_files = self.allowed, instances = fleet.instances,
-            "few open files allowed, fewer connections accepted: raise the limit (ulimit -n)"
+            "open file limit is too low, accepting fewer connections: raise the limit (ulimit -n)"
         );
         // A fleet that grows group by group lowers the number each time: the next warning comes when it is a tenth
         // lower.
@@ -154,7 +154,7 @@ fn allow(wanted: u64) -> u64 {
     match setrlimit(Resource::Nofile, raised) {
         Ok(()) => reachable,
         Err(error) => {
-            warn!(target: "cfgserver::app", %error, allowed, wanted, "cannot raise the limit of open files");
+            warn!(target: "cfgserver::app", %error, allowed, wanted, "cannot raise the open file limit");
             allowed
         }
     }
@@ -165,7 +165,7 @@ pub fn raise_open_files(connections: usize) {
     let wanted = connections as u64 + OWN;
     let allowed = allow(wanted);
     if allowed < wanted {
-        warn!(target: "cfgserver::app", allowed, wanted, "few open files allowed: raise the limit (ulimit -n)");
+        warn!(target: "cfgserver::app", allowed, wanted, "open file limit is too low: raise the limit (ulimit -n)");
     }
 }
 

@@ -60,16 +60,16 @@ struct PasswordResetReply {
 #[derive(Debug, thiserror::Error)]
 pub enum PasswordResetError {
     /// The path is not a cfgserver data directory.
-    #[error("{} is no data directory of cfgserver: give the --data-dir of the node", .0.display())]
+    #[error("{} is not a cfgserver data directory: pass the node's --data-dir", .0.display())]
     NoDataDirectory(PathBuf),
     /// The request file cannot be written.
-    #[error("cannot write in {}: {error} (run this as the user of the node, or as root)", dir.display())]
+    #[error("cannot write to {}: {error} (run this as the node's user, or as root)", dir.display())]
     Unwritable { dir: PathBuf, error: io::Error },
     /// No node picked up the request.
-    #[error("no node runs with the data directory {}: nothing was changed", .0.display())]
+    #[error("no node is running with data directory {}: nothing was changed", .0.display())]
     NotRunning(PathBuf),
     /// The node picked up the request but did not reply, so the outcome is unknown.
-    #[error("the node has not replied: whether the password was replaced is not known, run the command again")]
+    #[error("the node did not reply: the password may or may not have been reset, run the command again")]
     NoReply,
     #[error("{0}")]
     Refused(String),
@@ -133,21 +133,21 @@ pub async fn serve_requests(node: &Node, dir: &Path) -> Infallible {
         let request = match taken {
             Ok(Ok(Some(request))) => request,
             Ok(Err(error)) => {
-                warn!(target: "cfgserver::app", %error, "cannot read the request to replace a password");
+                warn!(target: "cfgserver::app", %error, "cannot read the password reset request");
                 continue;
             }
             Ok(Ok(None)) | Err(_) => continue,
         };
         if clock.wall().0.abs_diff(request.at.0) > REQUEST_MS_MAX {
-            warn!(target: "cfgserver::app", user = %request.user, "ignored an old request to replace a password");
+            warn!(target: "cfgserver::app", user = %request.user, "ignored an expired password reset request");
             continue;
         }
         let fault = replace(node, &request).await.err();
-        warn!(target: "cfgserver::app", user = %request.user, fault, "reset-password: asked to replace a password");
+        warn!(target: "cfgserver::app", user = %request.user, fault, "reset-password: password reset requested");
         let (place, reply) = (dir.to_owned(), PasswordResetReply { id: request.id, fault });
         let replied = tokio::task::spawn_blocking(move || put(&place, REPLY, &reply)).await;
         if let Ok(Err(error)) = replied {
-            warn!(target: "cfgserver::app", %error, "cannot reply to the request to replace a password");
+            warn!(target: "cfgserver::app", %error, "cannot reply to the password reset request");
         }
     }
 }
@@ -173,7 +173,7 @@ async fn replace(node: &Node, request: &PasswordResetRequest) -> Result<(), Stri
             Err("the cluster has no leader, because too few nodes are running: nothing was changed".to_owned())
         }
         Err(WriteError::Unknown) => {
-            Err("whether the password was replaced is not known: run the command again".to_owned())
+            Err("the password may or may not have been reset: run the command again".to_owned())
         }
         Err(error) => Err(error.to_string()),
     }

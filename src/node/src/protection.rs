@@ -32,7 +32,7 @@ pub(super) fn is_protected(config: &ServeConfig, store: &dyn Store, dir: Option<
     match (is_noted, is_wanted) {
         (false, true) => {
             put(dir, MARKER_FILE, &true)?;
-            info!(target: "cfgserver::app", "new cluster: clients on other machines can only read until they log in");
+            info!(target: "cfgserver::app", "new cluster: remote clients are read-only until they authenticate");
         }
         (true, false) => fs::remove_file(dir.join(MARKER_FILE))?,
         _ => {}

@@ -80,7 +80,7 @@ impl Node {
         board.set_runtime_settings(runtime_settings(config));
         if let Some(folder) = &config.lost_writes {
             let prepared = folder.prepare();
-            prepared.with_context(|| format!("cannot write in the lost-writes-dir {}", folder.path.display()))?;
+            prepared.with_context(|| format!("cannot write to lost-writes-dir {}", folder.path.display()))?;
             board.set_lost_writes_dir(folder.clone());
         }
         let hub = Arc::new(EventHub::with_queue_limit(
@@ -88,7 +88,7 @@ impl Node {
             config.limits.subscriber_queue_bytes,
         ));
         let protected = protection::is_protected(config, parts.store.as_ref(), parts.directory.as_deref())
-            .context("cannot note in the data directory that the new cluster is protected")?;
+            .context("cannot record in the data directory that the new cluster is protected")?;
         let options = StartOptions {
             node_id: config.node_id,
             advertise: config.advertise.to_string(),
@@ -159,7 +159,7 @@ impl Node {
             tls: tls.clone(),
             settings: probe_settings(config),
         })
-        .context("cannot start the thread of the probe")?;
+        .context("cannot start the probe thread")?;
         tasks.spawn(
             "status",
             StatusUpdater {
@@ -272,7 +272,7 @@ impl Node {
             self.handle.shut_down().await;
         };
         if tokio::time::timeout(STOP_TIMEOUT, down).await.is_err() {
-            info!(target: "cfgserver::app", "not all tasks ended in time");
+            info!(target: "cfgserver::app", "not all tasks finished in time");
         }
         info!(target: "cfgserver::app", "stopped");
     }

@@ -38,7 +38,7 @@ impl HostShards {
                     shards.nodes += cluster.nodes_on(host).count();
                     shards
                         .blockers
-                        .push((cluster.name.to_string(), "it was not seen yet".to_owned()));
+                        .push((cluster.name.to_string(), "its state is not known yet".to_owned()));
                 }
             }
         }
@@ -53,7 +53,7 @@ impl HostShards {
         };
         self.remaining += left as u64;
         if left > 0 || cluster.work.moving.is_some() {
-            let why = picture.waits.first().map_or("a primary moves", String::as_str);
+            let why = picture.waits.first().map_or("a switchover is in progress", String::as_str);
             self.blockers.push((cluster.name.to_string(), why.to_owned()));
         }
         for (id, node) in here() {
@@ -71,7 +71,7 @@ impl HostShards {
             // One that is off already is no obstacle. The others are on record by their processes, which show the reboot.
             let is_off = drain.is_active() && node.down_ms().is_some();
             let is_recorded = run_id == cluster.nodes.get(id).and_then(|known| known.run_id.as_ref());
-            let fault = fault.or((!is_recorded).then_some("a new process")).filter(|_| !is_off);
+            let fault = fault.or((!is_recorded).then_some("restarted, not checked yet")).filter(|_| !is_off);
             self.blockers
                 .extend(fault.map(|why| (node.address.to_string(), why.to_owned())));
         }
@@ -81,11 +81,11 @@ impl HostShards {
 /// Returns why a node is unreachable or out of sync.
 fn out_of_sync(picture: &RedisClusterSnapshot, id: &ClusterNodeId, node: &ObservedClusterNode) -> Option<&'static str> {
     let Some(info) = node.info() else {
-        return Some("it does not answer");
+        return Some("it is not responding");
     };
     let (primary_id, primary) = picture.primary(node.shard?)?;
     let Some(of_primary) = primary.info() else {
-        return Some("the primary of its shard does not answer");
+        return Some("the primary of its shard is not responding");
     };
     // An older release cannot copy before its upgrade, for which the host may be drained.
     let can_copy = info.release.can_load_data_of(&of_primary.release);

@@ -66,7 +66,7 @@ impl<'a> ClusterInput<'a> {
             .iter()
             .filter(|(id, node)| node.shard.is_some() && !self.snapshot.is_primary(id));
         let former = nodes.find(|(_, node)| node.report().is_some_and(|its| its.view.own.primary.is_none()));
-        let former = former.map(|(_, node)| format!("{} has not heard of its successor yet", node.address));
+        let former = former.map(|(_, node)| format!("{} does not know yet that it was replaced as primary", node.address));
         let absent = self.absent_primary(|shard, node| node.is_up() && !node.is_suspected || is_exempt(shard));
         absent.or(former).or_else(|| self.unresolved_name())
     }
@@ -77,9 +77,9 @@ impl<'a> ClusterInput<'a> {
             .primaries()
             .find(|(shard, _, node)| !is_there(*shard, node))?;
         let what = if node.is_up() {
-            "counts as failed for other nodes"
+            "is flagged as failing by other nodes"
         } else {
-            "does not answer"
+            "is not responding"
         };
         let advice = match self.is_stuck(shard) {
             true => format!("; {}", way_out(self, shard)),
@@ -136,7 +136,7 @@ impl<'a> ClusterInput<'a> {
             return Some(why);
         }
         if !picture.has_majority_without(|_, node| !node.is_up()) {
-            return Some("fewer than a majority of the primaries answer".to_owned());
+            return Some("a majority of the primaries is not reachable".to_owned());
         }
         if !picture.disputed.is_empty() {
             return Some(format!("two nodes claim slots {}", picture.disputed));
@@ -152,7 +152,7 @@ impl<'a> ClusterInput<'a> {
         let mut epochs = epochs.map(|answers| answers.info.current_epoch);
         epochs
             .any(|epoch| epoch != self.epoch())
-            .then(|| "an election is open: the nodes have different epochs".to_owned())
+            .then(|| "an election is in progress: the nodes have different epochs".to_owned())
     }
 
     /// Returns the highest `cluster_current_epoch` of the nodes that answer.
@@ -167,7 +167,7 @@ impl<'a> ClusterInput<'a> {
     /// Returns why repairs must wait: they need a reply from every node that is not down.
     pub(super) fn unknown_node_blocker(&self) -> Option<String> {
         let node = self.snapshot.unknown_node();
-        node.map(|node| format!("nothing is known of {}", node.address))
+        node.map(|node| format!("the state of {} is unknown", node.address))
             .or_else(|| self.unresolved_name())
     }
 

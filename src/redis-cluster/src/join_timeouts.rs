@@ -112,13 +112,13 @@ impl JoinStage {
                     "did not meet all nodes within {limit}: check the firewall for its bus port {bus_port} and theirs"
                 )
             }
-            Self::Connecting => format!("did not connect to its primary within {limit}: its log says why"),
-            Self::Syncing => format!("did not finish its full resync within {limit}: its log says why"),
+            Self::Connecting => format!("did not connect to its primary within {limit}: see its log"),
+            Self::Syncing => format!("did not finish its full resync within {limit}: see its log"),
         };
         with_retry(&why)
     }
 }
 
 fn with_retry(why: &str) -> String {
-    format!("{why}. It is tried again after {}", format_duration(PASSED_OVER_MS))
+    format!("{why}. It will be retried after {}", format_duration(PASSED_OVER_MS))
 }

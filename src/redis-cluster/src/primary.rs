@@ -103,10 +103,10 @@ fn late_gossip(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId)
     };
     let mut voters = picture.primaries().filter_map(|(.., voter)| voter.report());
     if !voters.all(knows_it) || node.is_suspected {
-        return Some("is not known to all primaries as its replica yet");
+        return Some("is not yet known as a replica to all primaries");
     }
     let has_other_slots = node.report()?.view.line(primary_id)?.slots != primary.slots;
-    has_other_slots.then_some("has not heard of the last slots that have moved")
+    has_other_slots.then_some("has not picked up the latest slot migrations")
 }
 
 /// Returns why a replica is ineligible, ignoring pending gossip. A requested switchover waits for
@@ -119,10 +119,10 @@ pub(super) fn ineligibility(
 ) -> Option<String> {
     let picture = input.snapshot;
     let (Some((primary_id, primary)), Some(node)) = (picture.primary(shard), picture.nodes.get(id)) else {
-        return Some("is no node of the shard".to_owned());
+        return Some("is not a node of the shard".to_owned());
     };
     let Some(answers) = node.report() else {
-        return Some("does not answer".to_owned());
+        return Some("is not responding".to_owned());
     };
     let (info, is_its) = (
         &answers.instance_info,
@@ -139,11 +139,11 @@ pub(super) fn ineligibility(
         .as_ref()
         .is_some_and(|replacing| replacing.old == *id);
     if input.is_drained(node.address) {
-        Some("stands on a drained host".to_owned())
+        Some("is on a drained host".to_owned())
     } else if leaves {
         Some("is being replaced".to_owned())
     } else if behind > BEHIND_BYTES_MAX {
-        Some(format!("is not in sync: it is {} behind", data_size(behind)))
+        Some(format!("is not in sync: it lags by {}", data_size(behind)))
     } else {
         lasting_fault(input, shard, id, purpose)
     }
@@ -172,7 +172,7 @@ fn lasting_fault(
                 .filter(|_| stays)
         })?;
         Some(format!(
-            "runs {}, which {} could not follow",
+            "runs {}, which {} could not replicate from",
             info.release, other.address
         ))
     };
@@ -241,7 +241,7 @@ pub(super) fn reason_to_wait(
     let migrates = |answers: &ClusterNodeReport| answers.is_migrating || !answers.view.marks.is_empty();
     if primary.report().is_some_and(migrates) {
         return Some(ClusterDecision::Blocked(format!(
-            "shard {shard}: its slots are open, or being moved"
+            "shard {shard}: its slots are open or being migrated"
         )));
     }
     let at = |ms: DurationMs| until(Timestamp(input.times.wall.0.saturating_add(ms)), input.times.wall);
@@ -255,15 +255,15 @@ pub(super) fn reason_to_wait(
         let (why, name) = (&given_up.why, &input.cluster.name);
         let end = at(given_up.until.0 - input.times.log.0);
         return Some(ClusterDecision::Blocked(format!(
-            "the last move was given up ({why}): the next one waits {end}, or for cfgserver changes resume {}",
+            "the last switchover was aborted ({why}): the next one waits {end}, or for cfgserver changes resume {}",
             shell::operand(name)
         )));
     }
     let ms = cooldown_ms(input, shard, replica);
     (ms > 0).then(|| {
         let (_, time) = Timestamp(input.times.wall.0.saturating_add(ms).div_ceil(1_000) * 1_000).date_and_time();
-        let why = "so soon after a change of roles, Redis would lose or hold writes";
-        ClusterDecision::InProgress(format!("shard {shard}: the move waits until {time} UTC: {why}"))
+        let why = "this soon after a role change, Redis would lose or block writes";
+        ClusterDecision::InProgress(format!("shard {shard}: the switchover waits until {time} UTC: {why}"))
     })
 }
 

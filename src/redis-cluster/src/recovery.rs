@@ -139,7 +139,7 @@ pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
     }
     let left = left(input, wanted);
     let Some((shard, to, _)) = left.first().copied() else {
-        return ClusterDecision::Blocked("the nodes find each other".to_owned());
+        return ClusterDecision::Blocked("waiting for the nodes to find each other".to_owned());
     };
     let picture = input.snapshot;
     // A primary that a replica still hears would go on taking writes beside its successor.
@@ -148,7 +148,7 @@ pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
             .primary(*shard)
             .is_some_and(|(_, node)| node.down_ms().is_none())
     }) {
-        return ClusterDecision::Blocked(format!("shard {shard}: other nodes still reach its primary"));
+        return ClusterDecision::Blocked(format!("shard {shard}: other nodes can still reach its primary"));
     }
     if !picture.has_majority() || defects::is_on(Mutation::TakeoverWithMajority) {
         return primary::begin(input, input.work(), shard, to, PromotionKind::Takeover);
@@ -156,7 +156,7 @@ pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
     // Two elections at the same moment split the votes.
     let is_early = wanted.promoted_at.is_some_and(|at| input.since(at) < ELECTIONS_MS);
     if is_early && left.iter().any(|(.., replica)| stands(input, replica)) {
-        return ClusterDecision::Blocked("the other shards elect their primaries".to_owned());
+        return ClusterDecision::Blocked("waiting for the other shards to elect their primaries".to_owned());
     }
     primary::begin(input, input.work(), shard, to, PromotionKind::Force)
 }
@@ -170,13 +170,13 @@ fn inherit(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> Option<Cl
     dead.down_ms()?;
     let Some(own) = heir.report().filter(|_| picture.is_primary(id)) else {
         return Some(ClusterDecision::Blocked(format!(
-            "{} is no primary any more",
+            "{} is no longer a primary",
             heir.address
         )));
     };
     if dead.slots.is_empty() {
         let has_no_news = picture.primaries().any(|(_, id, _)| picture.disagreeing.contains(id));
-        return has_no_news.then(|| ClusterDecision::InProgress("the nodes learn the new owner".to_owned()));
+        return has_no_news.then(|| ClusterDecision::InProgress("waiting for the nodes to learn the new slot owner".to_owned()));
     }
     let known = own.view.line(dead_id).map(|line| line.slots.intersection(&dead.slots));
     let kind = OrderKind::Inherit {

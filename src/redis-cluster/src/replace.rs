@@ -115,7 +115,7 @@ fn go_on(input: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecisi
         .joining_node(&replacing.spare, replacing.spare_address)
         .zip(primary.report())
     else {
-        return wait(format!("the spare {address} does not answer"));
+        return wait(format!("the spare {address} is not responding"));
     };
     let order = |kind| ClusterDecision::order(vec![ClusterOrder::new(address, spare, kind)]);
     if spare.view.others.is_empty() && !spare.view.has_handshake {
@@ -126,14 +126,14 @@ fn go_on(input: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecisi
         let knows_primary = spare.view.line(primary_id).is_some();
         return match knows_primary && of_primary.view.line(&replacing.spare).is_some() {
             true => order(OrderKind::Copy(primary_id.clone())),
-            false => wait(format!("the spare {address} meets the other nodes")),
+            false => wait(format!("the spare {address} is meeting the other nodes")),
         };
     }
     let is_in_sync = picture.in_sync_replicas(shard).any(|(id, _)| *id == replacing.spare);
     if !is_in_sync && !defects::is_on(Mutation::ForgetsBeforeTheCopy) {
         return match spare.instance_info.sync_in_progress || spare.instance_info.loading {
-            true => ClusterDecision::InProgress(format!("shard {shard}: the spare {address} copies the data")),
-            false => wait(format!("the spare {address} waits for its copy")),
+            true => ClusterDecision::InProgress(format!("shard {shard}: the spare {address} is syncing")),
+            false => wait(format!("the spare {address} is waiting for its full resync")),
         };
     }
     let mut work = input.work();

@@ -161,7 +161,7 @@ impl<'a> ClusterPreflight<'a> {
         self.refuse(
             found
                 .is_none()
-                .then(|| format!("{address} is in no shard of {name}{hint}")),
+                .then(|| format!("{address} is not in any shard of {name}{hint}")),
         );
         found
     }
@@ -172,7 +172,7 @@ impl<'a> ClusterPreflight<'a> {
         let is_busy = work.is_pending() || work.moving.is_some();
         let name = &input.cluster.name;
         let busy = is_busy
-            .then(|| format!("other work is under way in {name}: it may go when cfgserver changes --watch ends"));
+            .then(|| format!("another operation is in progress in {name}: try again when cfgserver changes --watch exits"));
         self.refuse(
             [input.planned_work_blocker(), busy, input.instability()]
                 .into_iter()
@@ -199,7 +199,7 @@ impl<'a> ClusterPreflight<'a> {
             return;
         };
         if input.snapshot.is_primary(id) {
-            return self.add_line(format!("{address} is the primary of shard {shard} already"));
+            return self.add_line(format!("{address} is already the primary of shard {shard}"));
         }
         if input.is_stuck(shard) {
             return self.refuse([format!(
@@ -209,7 +209,7 @@ impl<'a> ClusterPreflight<'a> {
         }
         self.refuse_if_busy();
         let against = primary::ineligibility(input, shard, id, ShardMovePurpose::Stay);
-        self.refuse(against.map(|why| format!("{address} {why}: it may go when that is over")));
+        self.refuse(against.map(|why| format!("{address} {why}: try again once that is resolved")));
         let from = input
             .snapshot
             .primary(shard)
@@ -249,13 +249,13 @@ impl<'a> ClusterPreflight<'a> {
                     self.add_line(format!("shard {shard}: the primary moves to {} first", next.address))
                 }
                 _ => self.refuse([format!(
-                    "{old} is a primary, and cannot move: {}",
+                    "{old} is a primary, and no switchover is possible: {}",
                     primary::describe_blockers(&replicas)
                 )]),
             }
         }
         let spare = match by {
-            Some(by) if input.is_drained(by) => Err(format!("{by} stands on a drained host")),
+            Some(by) if input.is_drained(by) => Err(format!("{by} is on a drained host")),
             Some(by) => join_blocker(input, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
             None => choose_spare(input, shard, id),
         };
@@ -277,12 +277,12 @@ impl<'a> ClusterPreflight<'a> {
             ""
         };
         self.add_line(format!(
-            "shard {shard}: {spare} ({zone}empty) copies {size}; then {others} forget {old}{reset}"
+            "shard {shard}: {spare} ({zone}empty) syncs {size}; then {others} forget {old}{reset}"
         ));
         let warnings = join_warnings(input, &[spare], Some(shard));
         warnings
             .into_iter()
-            .for_each(|line| self.add_line(format!("mind: {line}")));
+            .for_each(|line| self.add_line(format!("warning: {line}")));
         self.plan.node = id.to_string();
         self.work.replacing = input.replacement(id, spare, true);
     }
@@ -336,21 +336,21 @@ impl<'a> ClusterPreflight<'a> {
                 }
             } else if node.is_up() && (node.shard.is_some() || node.info().is_some_and(|info| info.keys > 0)) {
                 self.refuse([format!(
-                    "{at} runs, and has a shard or keys: stop it, or: cfgserver redis-cluster replace {at}"
+                    "{at} is running and has a shard or keys: stop it, or run: cfgserver redis-cluster replace {at}"
                 )]);
             } else {
                 let shard = node
                     .shard
-                    .map_or("in no shard".to_owned(), |shard| format!("a replica of shard {shard}"));
+                    .map_or("not in any shard".to_owned(), |shard| format!("a replica of shard {shard}"));
                 self.add_line(format!(
-                    "{at}, {shard}, is forgotten. When it runs, it is emptied and becomes a spare"
+                    "{at}, {shard}, will be forgotten. When it is running, it will be emptied and become a spare"
                 ));
                 retire(&mut self.work, id, at);
                 self.plan.node = id.to_string();
             }
         }
         for id in picture.ghosts().filter(|_| address.is_none()) {
-            self.add_line(format!("node {id}, which has no address, is forgotten"));
+            self.add_line(format!("node {id}, which has no address, will be forgotten"));
             self.work.forgotten.insert(id.clone());
         }
         if self.work == input.cluster.work && self.plan.refused.is_empty() {

@@ -12,8 +12,8 @@ use cfgserver_state::Zones;
 use super::ClusterInput;
 
 /// The warning for spares that join while the ACL users cannot be copied.
-pub const UNREAD_USERS: &str = "the ACL users of the primaries cannot be read, so new nodes do not get them, and may refuse clients: \
-                                allow the user of the nodes +acl|list +acl|setuser +acl|save, or create the users there";
+pub const UNREAD_USERS: &str = "the ACL users of the primaries cannot be read, so new nodes will not get them and may refuse clients: \
+                                grant +acl|list +acl|setuser +acl|save to cfgserver's user, or create the users on the new nodes";
 
 /// Returns why an instance is not chosen as a spare for `shard` or, without one, for any shard.
 pub fn spare_blocker(input: &ClusterInput<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
@@ -34,7 +34,7 @@ impl ClusterInput<'_> {
 /// Returns why an instance cannot join, even if an operator names it.
 pub(super) fn join_blocker(input: &ClusterInput<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
     let answers = match input.snapshot.outside.get(&address) {
-        None => return Some("was not asked yet".to_owned()),
+        None => return Some("has not been queried yet".to_owned()),
         Some(Err(why)) => return Some(why.to_string()),
         Some(Ok(answers)) => answers,
     };
@@ -61,7 +61,7 @@ pub(super) fn join_blocker(input: &ClusterInput<'_>, address: Address, shard: Op
         return Some(format!("knows {}", count(view.others.len() as u64, "other node")));
     }
     if input.cluster.work.is_retired(&view.id) {
-        return Some("was replaced under its present id: CLUSTER RESET HARD there".to_owned());
+        return Some("was replaced under its current id: run CLUSTER RESET HARD on it".to_owned());
     }
     if let Some(why) = input.snapshot.unadmitted.get(&address) {
         return Some(format!("cannot join: {why}"));
@@ -152,10 +152,10 @@ pub fn choose_spare(input: &ClusterInput<'_>, shard: ShardNumber, old: &ClusterN
     let old_address = picture.nodes.get(old).map(|node| node.address);
     for address in input.spares() {
         let placed_badly = || match address.ip {
-            _ if input.is_drained(address) => Some("stands on a drained host".to_owned()),
-            _ if input.cluster.work.joining().any(|other| other == address) => Some("becomes a new node".to_owned()),
+            _ if input.is_drained(address) => Some("is on a drained host".to_owned()),
+            _ if input.cluster.work.joining().any(|other| other == address) => Some("is already joining as a new node".to_owned()),
             _ if Some(address) == old_address => None,
-            ip if hosts.first() == Some(&ip) => Some("stands on the host of the primary".to_owned()),
+            ip if hosts.first() == Some(&ip) => Some("is on the same host as the primary".to_owned()),
             _ => None,
         };
         match spare_blocker(input, address, Some(shard)).or_else(placed_badly) {
@@ -182,6 +182,6 @@ pub fn choose_spare(input: &ClusterInput<'_>, shard: ShardNumber, old: &ClusterN
             "there is no spare: add one to spares in [redis-clusters.{}]",
             input.cluster.name
         ),
-        false => format!("no spare fits: {}", faults.join("; ")),
+        false => format!("no spare is eligible: {}", faults.join("; ")),
     })
 }

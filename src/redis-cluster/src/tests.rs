@@ -91,7 +91,7 @@ const SPARES: &[ClusterTestCase] = &[
     ("a zone without a copy goes first", |b| b.zone(&[1, 3]), "h4:7008"),
     ("any zone if there is no other", |b| { b.zone(&[1, 3]); b.cut(8) }, "h3:7007"),
     ("the next one", |b| b.info(7).keys = 1, "h4:7008"),
-    ("keys, and silence", |b| { b.info(7).keys = 2; b.cut(8) }, "no spare fits: h3:7007 has 2 keys; h4:7008 does not answer"),
+    ("keys, and silence", |b| { b.info(7).keys = 2; b.cut(8) }, "no spare is eligible: h3:7007 has 2 keys; h4:7008 does not answer"),
     ("slots", |b| { b.answers(7).view.own.slots = slots(0, 1); b.cut(8) }, "..h3:7007 has 2 slots;.."),
     ("other nodes", |b| { b.answers(7).view.others.insert(id(9), Default::default()); b.cut(8) }, "..h3:7007 knows 1 other node;.."),
     ("an older release", |b| { b.info(7).release = ServerRelease::redis("6.2.6"); b.cut(8) }, "..h3:7007 runs Redis 6.2.6, and h1:7001 7.0.15.."),
@@ -103,8 +103,8 @@ const SPARES: &[ClusterTestCase] = &[
     ("listed by another one since", |b| { b.add_other_cluster(&[7], &[]); b.cut(8) }, "..h3:7007 is a spare of the Redis Cluster users;.."),
     ("claimed by another one", |b| { b.add_other_cluster(&[], &[7]); assert!(b.claim("users", 7)); b.cut(8) }, "..h3:7007 belongs to the Redis Cluster users;.."),
     ("an empty instance at its address", |b| b.wipe(4), "h2:7004"),
-    ("a drained host", |b| { b.drain(4); b.cut(7) }, "..h4:7008 stands on a drained host"),
-    ("the host of the primary", |b| { b.make_replica(4, 3); b.cut(8) }, "..h3:7007 stands on the host of the primary;.."),
+    ("a drained host", |b| { b.drain(4); b.cut(7) }, "..h4:7008 is on a drained host"),
+    ("the host of the primary", |b| { b.make_replica(4, 3); b.cut(8) }, "..h3:7007 is on the same host as the primary;.."),
     ("none", |b| b.configure(|config| config.spares.clear()), "there is no spare: add one to spares in [redis-clusters.carts]"),
 ];
 

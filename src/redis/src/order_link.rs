@@ -157,7 +157,7 @@ impl<T: Transport> OrderLink<T> {
                 } => {
                     warn!(
                         target: "cfgserver::order", address = %self.name.instance, %order, refused,
-                        "transaction refused, sending the order without these parts"
+                        "transaction refused, resending without the refused commands"
                     );
                     requests = next;
                 }

@@ -54,7 +54,7 @@ impl TlsFile {
         let certificates: Vec<_> = certificates.collect();
         match certificates.is_empty() {
             false => Ok(certificates),
-            true if has_key || is_encrypted(&content) => Err(self.refuse("has a private key, and no certificate")),
+            true if has_key || is_encrypted(&content) => Err(self.refuse("contains a private key but no certificate")),
             true => Err(self.refuse(not_pem(&content, "certificate"))),
         }
     }
@@ -64,7 +64,7 @@ impl TlsFile {
         let (content, sections) = self.read()?;
         let others = fs::metadata(&self.path).is_ok_and(|metadata| metadata.permissions().mode() & OTHERS != 0);
         if others {
-            return Err(self.refuse("every user of this machine has access to it, remove that (chmod o-rwx)"));
+            return Err(self.refuse("is accessible to all users of this machine: restrict its permissions (chmod o-rwx)"));
         }
         let has_certificate = sections.iter().any(|(kind, _)| *kind == SectionKind::Certificate);
         let key = sections
@@ -74,7 +74,7 @@ impl TlsFile {
             if is_encrypted(&content) {
                 self.refuse(ENCRYPTED)
             } else if has_certificate {
-                self.refuse("has a certificate, and no private key")
+                self.refuse("contains a certificate but no private key")
             } else {
                 self.refuse(not_pem(&content, "private key"))
             }
@@ -88,7 +88,7 @@ impl TlsFile {
             return Err(self.refuse("is not a file"));
         }
         if metadata.len() > BYTES_MAX {
-            return Err(self.refuse("is longer than 4 MiB"));
+            return Err(self.refuse("is larger than 4 MiB"));
         }
         let content = fs::read(&self.path).map_err(unreadable)?;
         let lines = in_lines(&content);
@@ -164,7 +164,7 @@ fn not_pem(content: &[u8], what: &str) -> String {
     const SEQUENCE: u8 = 0x30;
     match content.first() {
         None => "is empty".to_owned(),
-        Some(&SEQUENCE) => format!("is a {what} in DER form, and PEM is needed (openssl -inform der)"),
-        Some(_) => format!("has no {what} in PEM form"),
+        Some(&SEQUENCE) => format!("is a {what} in DER format, but PEM is required (openssl -inform der)"),
+        Some(_) => format!("contains no {what} in PEM format"),
     }
 }

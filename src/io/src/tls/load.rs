@@ -105,7 +105,7 @@ fn own(
         Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(Some(Arc::new(own))),
         Err(Error::InconsistentKeys(_)) => {
             let other = files.certificate.display();
-            Err(key.refuse(format!("does not belong to the certificate in {other}")))
+            Err(key.refuse(format!("does not match the certificate in {other}")))
         }
         Err(Error::InvalidCertificate(fault)) => Err(certificate.refuse(of_certificate(&fault).1)),
         Err(error) => Err(certificate.refuse(format!("cannot be used: {error}"))),
@@ -130,7 +130,7 @@ fn accepts(
     let config = config.with_safe_default_protocol_versions().map_err(text)?;
     let verifier = match (auth_clients, roots) {
         (AuthClients::No, _) => WebPkiClientVerifier::no_client_auth(),
-        (_, None) => return Err("without tls-ca-cert-file no certificate of a client can be verified".to_owned()),
+        (_, None) => return Err("client certificates cannot be verified without tls-ca-cert-file".to_owned()),
         (_, Some(roots)) => {
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone());
             let verifier = match auth_clients {

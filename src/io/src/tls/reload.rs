@@ -69,11 +69,11 @@ impl Tls {
         match TlsConfigs::read(&shared.files) {
             Ok(loaded) => {
                 shared.loaded.store(Some(loaded.into()));
-                info!(target: "cfgserver::tls", "certificates read again, new connections use them");
+                info!(target: "cfgserver::tls", "certificates reloaded, new connections use them");
                 true
             }
             Err(error) => {
-                warn!(target: "cfgserver::tls", %error, "changed certificates cannot be used, the old ones stay in use");
+                warn!(target: "cfgserver::tls", %error, "cannot load the changed certificates, keeping the old ones");
                 false
             }
         }

@@ -53,26 +53,26 @@ fn the_error_names_the_file_and_what_is_wrong_with_it() {
         &with(key, key),
         "tls-cert-file",
         key,
-        "has a private key, and no certificate",
+        "contains a private key but no certificate",
     );
     let (_, other) = authority.issue("other");
     refused(
         &with(certificate, &other),
         "tls-key-file",
         &other,
-        "does not belong to the certificate",
+        "does not match the certificate",
     );
     let odd = authority.file("odd");
     for (content, fault) in [
         ("", "is empty"),
-        ("hello", "has no private key in PEM form"),
+        ("hello", "contains no private key in PEM format"),
         (
             "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n",
             "is encrypted",
         ),
         (
             &fs::read_to_string(certificate).unwrap(),
-            "has a certificate, and no private key",
+            "contains a certificate but no private key",
         ),
     ] {
         write_key(&odd, content);

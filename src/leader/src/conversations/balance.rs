@@ -37,7 +37,7 @@ pub(super) async fn balance(
         }
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (moves, reason) = (plan.moves.len(), &request.reason);
-            info!(target: "cfgserver::control", revision, moves, reason, "primaries are spread");
+            info!(target: "cfgserver::control", revision, moves, reason, "rebalancing primaries");
             return WriteReply::document(&plan);
         }
     }

@@ -73,7 +73,7 @@ pub(super) async fn drain(
         let change = PlannedWorkChange::Drain(Box::new(new));
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let hosts = plan.hosts.join(",");
-            info!(target: "cfgserver::control", revision, hosts, reason = request.reason, "drain begins");
+            info!(target: "cfgserver::control", revision, hosts, reason = request.reason, "drain started");
             return WriteReply::document(&plan);
         }
     }
@@ -113,7 +113,7 @@ fn lost_majority(state: &State, request: &DrainRequest, named: &NamedNodes) -> O
         return None;
     }
     let nodes = state.nodes().values().filter(|node| places(node).iter().any(is_wanted));
-    let why = "a cfgserver node runs there, and without the drained hosts the others are no majority";
+    let why = "a cfgserver node runs there, and the nodes on hosts that are not drained do not form a majority";
     let rows: Vec<(String, String)> = nodes.map(|node| (node.host().to_owned(), why.to_owned())).collect();
     let kind = DrainBlockerKind::Majority;
     (!rows.is_empty()).then_some(DrainBlocker { kind, rows })

@@ -100,7 +100,7 @@ async fn promote(
             },
         };
         if let Some(AppliedChange { revision, outcome }) = checked.propose(Command::Planned { change }).await? {
-            info!(target: "cfgserver::control", group = %name, address = %former, "the former primary is taken back");
+            info!(target: "cfgserver::control", group = %name, address = %former, "old primary added back to the group");
             serve_stale_reads(context, login, term, &info).await;
             return Ok(WriteReply::Outcome { outcome, revision });
         }
@@ -127,7 +127,7 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectIn
         Err(error) => Err(error),
     };
     if let Err(error) = done {
-        warn!(target: "cfgserver::control", %address, %error, "it goes on refusing stale reads");
+        warn!(target: "cfgserver::control", %address, %error, "instance still refuses stale reads");
     }
 }
 

@@ -137,7 +137,7 @@ pub async fn monitor(
         None => match resolve(context, &wanted.host).await {
             Ok(ips) => *ips.first().ok_or(WriteError::Unresolved)?,
             Err(error) => {
-                tracing::info!(target: "cfgserver::control", host = %wanted.host, %error, "a host name does not resolve");
+                tracing::info!(target: "cfgserver::control", host = %wanted.host, %error, "cannot resolve host name");
                 return Err(WriteError::Unresolved);
             }
         },

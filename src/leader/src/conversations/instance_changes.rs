@@ -65,7 +65,7 @@ pub(super) async fn change(
         };
         if let Some(AppliedChange { outcome, revision }) = checked.propose(Command::Planned { change }).await? {
             let (group, address, wish) = (&group.name, request.address, request.wish);
-            info!(target: "cfgserver::control", %group, %address, ?wish, "the instances of a group change");
+            info!(target: "cfgserver::control", %group, %address, ?wish, "changing the instances of a group");
             return Ok(WriteReply::Outcome { outcome, revision });
         }
     }
@@ -87,7 +87,7 @@ async fn located(
     let place = Endpoint { address, host };
     match request.wish {
         MembershipAction::Leave if !is_of_group(state, group, address) => {
-            Err(WriteError::Refused(format!("{place} is no instance of {}", group.name)))
+            Err(WriteError::Refused(format!("{place} is not an instance of {}", group.name)))
         }
         _ if address.is_unresolved() => Err(WriteError::RefusedWithCode(format!(
             "CANNOTJOIN {}",

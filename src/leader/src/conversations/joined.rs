@@ -75,7 +75,7 @@ fn change_for(state: &State, wanted: &JoinedRequest, now: Timestamp) -> Result<O
         }),
         JoinedAction::Fill(pool) => {
             return Err(format!(
-                "{name} has the pools {} and {}, not {pool}",
+                "{name} consists of pools {} and {}, not {pool}",
                 joined.pools[0], joined.pools[1]
             ));
         }
@@ -86,7 +86,7 @@ fn change_for(state: &State, wanted: &JoinedRequest, now: Timestamp) -> Result<O
 /// start with it and a hyphen.
 fn checked_pools(state: &State, name: &PoolName) -> Result<BTreeSet<PoolName>, String> {
     if Regions::of(state).is_none() {
-        return Err("the fleet has no regions, and so no keeper that could read the streams".to_owned());
+        return Err("the fleet has no regions, so there is no keeper to read the replication streams".to_owned());
     }
     let (names, prefix) = (state.pools().map(|pool| pool.name.clone()), format!("{name}-"));
     let pools: BTreeSet<PoolName> = match state.joins().pools.get(name) {
@@ -96,7 +96,7 @@ fn checked_pools(state: &State, name: &PoolName) -> Result<BTreeSet<PoolName>, S
     };
     match pools.is_empty() {
         true => Err(format!(
-            "there is no pool {name}, and none whose name begins with {prefix}"
+            "there is no pool {name}, and no pool name starts with {prefix}"
         )),
         false => Ok(pools),
     }

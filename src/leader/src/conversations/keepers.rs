@@ -108,7 +108,7 @@ async fn look(context: &dyn LeaderContext) {
             return;
         }
         if let Err(error) = context.propose(command, None).await {
-            warn!(target: "cfgserver::control", %error, "what a keeper has found is not committed yet");
+            warn!(target: "cfgserver::control", %error, "keeper report not committed yet");
         }
     }
     let state = context.state();
@@ -123,7 +123,7 @@ async fn look(context: &dyn LeaderContext) {
             .map(|group| group.name.to_string())
             .unwrap_or_default();
         let keeper = keeper.map_or("none".to_owned(), |keeper| keeper.to_string());
-        info!(target: "cfgserver::control", group = name, keeper, "other regions get their data through another keeper");
+        info!(target: "cfgserver::control", group = name, keeper, "keeper for cross-region replication changed");
     }
     if let Err(error) = context.propose(Command::Keep { keepers }, None).await {
         warn!(target: "cfgserver::control", %error, "keepers not committed yet");

@@ -17,7 +17,7 @@ use crate::conversations::{
 use crate::fleet::GroupSample;
 use crate::planned_work::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, key_fate, may_delete};
 
-const OTHER_PROCESS: &str = "another process runs there now";
+const OTHER_PROCESS: &str = "a different process is now running at this address";
 
 /// The connection kept between batches of a scan. A scan cursor is meaningless in another process.
 pub type ScanConnection = Option<Box<dyn InstanceConnection>>;
@@ -31,13 +31,13 @@ pub async fn clean_up_batch(
     kept: &mut ScanConnection,
 ) -> Result<CleanupResult, String> {
     let state = context.state();
-    let group = state.group(order.group).ok_or("the group is gone")?;
+    let group = state.group(order.group).ok_or("the group no longer exists")?;
     let process = order.process.as_ref().ok_or("the group has no known primary")?;
     let connection = match kept {
         Some(connection) if connection.last_info().run_id == *process => connection,
         _ => {
             if !may_send_orders(context, group).await {
-                return Err("this cluster only watches".to_owned());
+                return Err("this cluster is in observe-only mode".to_owned());
             }
             let login = InstanceConnectInfo::new(group.primary, &group.config);
             let opened = open_beside(context, (login, term), QUERY_TIMEOUT).await;
@@ -54,9 +54,9 @@ pub async fn clean_up_batch(
     };
     // The pool may have changed while the keys were read.
     let state = context.state();
-    let pool = state.pool(order.pool.as_str()).ok_or("the pool is gone")?;
+    let pool = state.pool(order.pool.as_str()).ok_or("the pool no longer exists")?;
     let split = pool.splits.get(&order.split).filter(|split| split.is_cleaning());
-    let split = split.ok_or("the split is over")?;
+    let split = split.ok_or("the split has ended")?;
     let fate = |key: &Bytes| key_fate(pool, split, &group.name, key, order.chars);
     let unsure = keys.iter().filter(|key| fate(key) == KeyFate::Unsure).count() as u64;
     let mut unlink = request(["UNLINK"]);
@@ -81,7 +81,7 @@ pub async fn clean_up_batch(
                 other => return Err(refusal("UNLINK", other)),
             },
             Err(OrderError::OtherProcess { .. }) => return Err(OTHER_PROCESS.to_owned()),
-            Err(OrderError::LeaseLost) => return Err("something has changed meanwhile".to_owned()),
+            Err(OrderError::LeaseLost) => return Err("the state changed in the meantime".to_owned()),
             Err(error) => return Err(error.to_string()),
         };
     }
@@ -191,8 +191,8 @@ pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64
 
 fn refusal(command: &str, reply: Option<&Reply>) -> String {
     match reply {
-        Some(Reply::Error(text)) => format!("{command} is refused: {text}"),
-        _ => format!("the reply to {command} cannot be read"),
+        Some(Reply::Error(text)) => format!("{command} was refused: {text}"),
+        _ => format!("cannot parse the reply to {command}"),
     }
 }
 

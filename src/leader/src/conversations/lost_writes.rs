@@ -260,7 +260,7 @@ impl PendingResync<'_> {
     async fn commit(&self, lost: LostWrites) {
         let (group, address) = (&self.group.name, self.address);
         let text = cfgserver_model::text::format_loss(&lost.loss);
-        tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "an instance is about to copy the primary");
+        tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "instance is about to resync from the primary");
         let command = Command::LoseWrites {
             group: self.group.id,
             lost,
@@ -268,7 +268,7 @@ impl PendingResync<'_> {
         let context = self.fence.context;
         let committed = within(context, COMMIT_TIMEOUT, context.propose(command, None)).await;
         if !matches!(committed, Some(Ok(_))) {
-            tracing::warn!(target: "cfgserver::control", %group, %address, loss = text, "the history lacks what was lost");
+            tracing::warn!(target: "cfgserver::control", %group, %address, loss = text, "lost writes not recorded in the history");
         }
     }
 }

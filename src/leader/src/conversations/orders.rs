@@ -174,11 +174,11 @@ pub(super) async fn send_order(
     }
     match &result {
         Ok(_) => {
-            info!(target: "cfgserver::control", group = %name, revision, %address, %order, "order carried out");
+            info!(target: "cfgserver::control", group = %name, revision, %address, %order, "command executed");
             context.order_carried_out(order);
         }
         Err(error) => {
-            warn!(target: "cfgserver::control", group = %name, revision, %address, %order, %error, "order failed");
+            warn!(target: "cfgserver::control", group = %name, revision, %address, %order, %error, "command failed");
         }
     }
     result
@@ -202,7 +202,7 @@ fn is_wanted(
 }
 
 fn link_fault(id: ConnectionId, error: &OrderError) -> OrderLinkError {
-    debug!(target: "cfgserver::control", group = %id.group, address = %id.address, %error, "order link failed");
+    debug!(target: "cfgserver::control", group = %id.group, address = %id.address, %error, "command connection failed");
     match error {
         OrderError::Link(LinkError::Refused) => OrderLinkError::Refused,
         _ => OrderLinkError::Failed,

@@ -46,7 +46,7 @@ pub(super) async fn switch(
                     continue;
                 }
                 reasons =
-                    format!("the earlier switch goes no further, but not all of it can be taken back yet: {reasons}");
+                    format!("the previous region switchover has stopped, but cannot be fully reverted yet: {reasons}");
             }
             return Err(WriteError::RefusedWithCode(format!("CANNOTSWITCH {reasons}")));
         }
@@ -57,7 +57,7 @@ pub(super) async fn switch(
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (moves, reason) = (plan.moves, &request.reason);
             let to = if request.home { "home" } else { &request.to };
-            info!(target: "cfgserver::control", revision, moves, to, reason, "primaries move to another region");
+            info!(target: "cfgserver::control", revision, moves, to, reason, "region switchover started");
             return WriteReply::document(&plan);
         }
     }
@@ -119,7 +119,7 @@ pub(super) async fn take_over(
         let change = PlannedWorkChange::TakeOver { lost, takeover };
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (groups, to, lost, reason) = (plan.groups, &request.to, &request.lost, &request.reason);
-            info!(target: "cfgserver::control", revision, groups, to, lost, reason, "a region takes over");
+            info!(target: "cfgserver::control", revision, groups, to, lost, reason, "region takeover started");
             // Their failovers waited for this.
             state.groups().for_each(|group| context.mark_dirty(group.id));
             return WriteReply::document(&plan);

@@ -89,7 +89,7 @@ async fn note(context: &dyn LeaderContext, engine: &mut RolloutEngine, news: Rol
             }
         }
         result => {
-            warn!(target: "cfgserver::control", ?result, "progress of the roll-out was not committed");
+            warn!(target: "cfgserver::control", ?result, "rollout progress not committed");
             context.sleep(RETRY_BACKOFF).await;
         }
     }
@@ -102,9 +102,9 @@ fn log(stage: &RolloutStage) {
             instance,
             reason,
         } => {
-            warn!(target: "cfgserver::control", %group, %instance, %reason, "roll-out of Redis settings stopped");
+            warn!(target: "cfgserver::control", %group, %instance, %reason, "rollout of Redis settings stopped");
         }
-        stage => info!(target: "cfgserver::control", ?stage, "roll-out of Redis settings"),
+        stage => info!(target: "cfgserver::control", ?stage, "rollout of Redis settings"),
     }
 }
 

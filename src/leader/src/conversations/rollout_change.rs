@@ -112,7 +112,7 @@ impl InstanceSettingsUpdate<'_> {
         let process = &connection.last_info().run_id.clone();
         if !group.owns_process(&state, context.sightings(), address, process) {
             return Some(self.unreachable(ObservedSettings::Unreachable(QueryError::other(
-                "another process runs there now",
+                "a different process is now running at this address",
             ))));
         }
         let connection = connection.as_mut();
@@ -130,7 +130,7 @@ impl InstanceSettingsUpdate<'_> {
             .map(|one| (one.setting.wire_name.to_owned(), one.desired.clone()));
         let settings: Vec<(String, String)> = settings.collect();
         let before = self.stopped().await;
-        info!(target: "cfgserver::control", group = %group.name(), %address, ?settings, "order to change settings");
+        info!(target: "cfgserver::control", group = %group.name(), %address, ?settings, "changing settings");
         let result = self.change(connection, process, &settings).await;
         if let Err(error) = &result {
             warn!(target: "cfgserver::control", group = %group.name(), %address, %error, "settings not changed");
@@ -154,7 +154,7 @@ impl InstanceSettingsUpdate<'_> {
         Some(match left.first() {
             // Otherwise it would be changed for ever.
             Some(one) => {
-                SettingsUpdateResult::Refused(format!("it has {} {} after CONFIG SET", one.setting.name, one.current))
+                SettingsUpdateResult::Refused(format!("it still has {} {} after CONFIG SET", one.setting.name, one.current))
             }
             None => SettingsUpdateResult::Set(saved),
         })
@@ -231,12 +231,12 @@ impl InstanceSettingsUpdate<'_> {
             self.know(seen);
         }
         let (group, address) = (self.group.name(), self.address);
-        warn!(target: "cfgserver::control", %group, %address, ?stop, ?restored, "clients were refused after a change of settings");
+        warn!(target: "cfgserver::control", %group, %address, ?stop, ?restored, "clients were refused after a settings change");
         let [refuses, _] = stop.verbs();
         let what = stop.description();
         SettingsUpdateResult::RefusedClients(match restored {
-            Ok(_) => format!("with the new values it {refuses} {what}. It has its former values again"),
-            Err(error) => format!("since its change it {refuses} {what}. Its former values could not be set: {error}"),
+            Ok(_) => format!("with the new values it {refuses} {what}. The previous values were restored"),
+            Err(error) => format!("since the change it {refuses} {what}. The previous values could not be restored: {error}"),
         })
     }
 

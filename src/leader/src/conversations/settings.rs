@@ -35,7 +35,7 @@ pub(super) fn pairs(reply: Reply) -> ConfigReply {
             .map(|pair| (text(&pair[0]), text(&pair[1])))
             .collect()),
         Reply::Error(error) => Err(with_rename_hint(&error).into_owned()),
-        _ => Err("its reply to CONFIG GET is no list".to_owned()),
+        _ => Err("the reply to CONFIG GET is not a list".to_owned()),
     }
 }
 
@@ -118,7 +118,7 @@ fn outcome(replies: &[Reply], count: usize, way: SettingsSendMode) -> ConfigSetO
                 (Some(text), _) => ConfigSetOutcome::Refused(text),
                 (None, Some(text)) => ConfigSetOutcome::NotSaved(text),
                 (None, None) => {
-                    ConfigSetOutcome::Refused(error(exec).unwrap_or_else(|| "EXEC has no result".to_owned()))
+                    ConfigSetOutcome::Refused(error(exec).unwrap_or_else(|| "EXEC returned no result".to_owned()))
                 }
             };
         }

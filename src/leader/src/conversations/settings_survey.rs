@@ -46,7 +46,7 @@ pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> Flee
         match replies.map(|replies| replies.into_iter().next().map(pairs)) {
             Ok(Some(Ok(settings))) => survey.add(&place, settings),
             Ok(Some(Err(refusal))) => survey.add_failure(&place, &refusal),
-            Ok(None) => survey.add_failure(&place, "its reply is empty"),
+            Ok(None) => survey.add_failure(&place, "empty reply"),
             Err(error) => survey.add_failure(&place, &error.to_string()),
         }
     }

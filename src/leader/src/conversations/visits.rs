@@ -24,11 +24,11 @@ const VISIT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// INFO.
 pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<InstanceInfo, QueryError> {
     let Some(group) = context.state().group(visit.group).cloned() else {
-        return Err(QueryError::other("its group is gone"));
+        return Err(QueryError::other("its group no longer exists"));
     };
     let login = InstanceConnectInfo::new(visit.address, &group.config);
     if visit.order != VisitOrder::Look && !may_send_orders(context, &group).await {
-        return Err(QueryError::other("this cluster only watches"));
+        return Err(QueryError::other("this cluster is in observe-only mode"));
     }
     let admission = match &visit.order {
         VisitOrder::Look => return fetch_info(context, login).await,
@@ -43,7 +43,7 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
     };
     if let Err(error) = &done {
         let (group, address) = (&group.name, visit.address);
-        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error = error.to_string(), "visit failed");
+        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error = error.to_string(), "request to non-member failed");
     }
     done
 }
@@ -94,7 +94,7 @@ async fn turn(
     let settings = wanted_settings(context, visit, login.clone()).await;
     let mut connection = open(context, login.clone(), term, &fence).await?;
     if !admission.requests.is_empty() {
-        tracing::info!(target: "cfgserver::control", %group, %address, "gets the passwords and users of its group");
+        tracing::info!(target: "cfgserver::control", %group, %address, "copying the group's passwords and users to the instance");
         let words = |words: &Vec<String>| words.iter().map(|word| word.clone().into()).collect();
         let requests: Vec<Request> = admission.requests.iter().map(words).collect();
         fence.configure(connection.as_mut(), &requests).await?;
@@ -115,7 +115,7 @@ async fn turn(
         match fence.configure(connection.as_mut(), &settings).await {
             // It has no CONFIG, or this user may not use it. As a master it would take writes.
             Err(OrderError::Refused(error)) => {
-                tracing::warn!(target: "cfgserver::control", %group, %address, %error, "setting refused, the order goes without it");
+                tracing::warn!(target: "cfgserver::control", %group, %address, %error, "setting refused, sending the command without it");
             }
             done => done?,
         }
@@ -124,7 +124,7 @@ async fn turn(
     let state = context.state();
     let (group, order) = state.group(group).zip(order).ok_or(OrderError::LeaseLost)?;
     let found = send_order(fence, term, (group, address), connection.as_mut(), &order).await?;
-    found.ok_or(OrderError::Refused("no INFO after the order".to_owned()))
+    found.ok_or(OrderError::Refused("no INFO reply after the command".to_owned()))
 }
 
 /// Opens an order connection, and fails unless the fence allows writing to the instance in its

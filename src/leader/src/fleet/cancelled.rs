@@ -40,12 +40,12 @@ pub(super) fn leave_alone(draft: &mut FleetPlanDraft<'_>) -> BTreeMap<GroupName,
         }
         let lines = vec![
             format!(
-                "the split of {} was cancelled. It had the new instances {}, and the file has {}",
+                "the split of {} was cancelled. Its new instances were {}, but the file has {}",
                 split.from,
                 texts(&begun),
                 texts(&wanted)
             ),
-            format!("To begin it with these: --overwrite{discard}"),
+            format!("To restart the split with these instances: --overwrite{discard}"),
         ];
         draft.refuse(RefusalCode::Conflict, &[&"groups", name], lines);
     }

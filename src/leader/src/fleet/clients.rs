@@ -26,10 +26,10 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     if !open.is_empty() {
         let proxies = abbreviate_names(open.into_iter().cloned());
         lines.push(format!(
-            "clients protects nothing behind {proxies}: only BDRP refuses others."
+            "The clients option has no effect on {proxies}: only BDRP enforces it."
         ));
     } else if listed.iter().any(|pool| changes(pool)) {
-        lines.push("clients protects nothing behind other proxies than BDRP.".to_owned());
+        lines.push("The clients option has no effect on proxies other than BDRP.".to_owned());
     }
     lines.extend(in_one_process(&lists, after));
     let former: Vec<String> = others
@@ -40,7 +40,7 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     if !former.is_empty() {
         let pools = abbreviate_names(former.into_iter());
         lines.push(format!(
-            "BDRP keeps its last list of clients for {pools} until it runs without -w."
+            "BDRP keeps its last client allowlist for {pools} until it is started without -w."
         ));
     }
     draft.plan.mind.extend(lines);
@@ -61,7 +61,7 @@ fn in_one_process(lists: &[(&PoolName, AllowlistSupport)], after: &State) -> BTr
     let line = |(pool, other, proxy): (&PoolName, &PoolName, &String)| {
         let (one, other) = (pool.min(other), pool.max(other));
         format!(
-            "BDRP at {proxy} has one list of clients for the pools {one} and {other}, which differ: it keeps its old one."
+            "BDRP at {proxy} shares one client allowlist between pools {one} and {other}, but their lists differ: it keeps the old one."
         )
     };
     different.map(line).collect()

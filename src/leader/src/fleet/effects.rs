@@ -97,17 +97,17 @@ fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     }
     if by_tls > 0 {
         let groups_use = count_with_verb(by_tls, "group", ["uses", "use"]);
-        let line = format!("{groups_use} TLS then: an instance that does not speak it on this port counts as down.");
+        let line = format!("{groups_use} TLS after this change: an instance without TLS on this port is considered down.");
         draft.plan.mind.push(line);
     }
     if managed > 0 {
         let groups_leave = count_with_verb(managed, "group", ["leaves", "leave"]);
-        let line = format!("{groups_leave} mode observe: the nodes send orders then. No other Sentinel may do that.");
+        let line = format!("{groups_leave} observe mode: cfgserver will reconfigure the instances. No other Sentinel may do so.");
         draft.plan.mind.push(line);
     }
     if locked_out > 0 {
         let groups_have = count_have(locked_out, "group");
-        let line = format!("{groups_have} no auth-pass then, as in an exported file: can the nodes still log in?");
+        let line = format!("{groups_have} no auth-pass after this change, as in an exported file: check that cfgserver can still authenticate.");
         draft.plan.mind.push(line);
     }
 }
@@ -119,10 +119,10 @@ fn outvoted(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let asks_for_more = |group: &&Arc<Group>| group.config.quorum as usize > electorate && electorate > 0;
     let mut groups = after.groups_by_name().filter(asks_for_more);
     let Some(first) = groups.next() else { return };
-    let groups_ask = count_with_verb(1 + groups.count() as u64, "group", ["asks", "ask"]);
+    let groups_ask = count_with_verb(1 + groups.count() as u64, "group", ["requires", "require"]);
     let nodes = count(electorate as u64, "node");
     let line = format!(
-        "{groups_ask} for more votes (quorum) than there are: {nodes}. No dead primary is replaced there, such as that of {}.",
+        "{groups_ask} more votes (quorum) than the cluster's {nodes} can cast. Automatic failover is impossible there, for example in {}.",
         first.name
     );
     draft.plan.mind.push(line);
@@ -204,7 +204,7 @@ fn keepers(after: &State, of: &str, row: &SettingSpec, to: &str) -> String {
     };
     let value = text(row, &first.config);
     let is_one = keepers.iter().all(|group| text(row, &group.config) == value);
-    let value = if is_one { value } else { "their own".to_owned() };
+    let value = if is_one { value } else { "their own values".to_owned() };
     let names = abbreviate_names(keepers.iter().map(|group| group.name.to_string()));
     let verb = if keepers.len() == 1 { "keeps" } else { "keep" };
     format!("; {} {verb} {value} (set in {names})", keepers.len())

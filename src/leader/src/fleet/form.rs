@@ -33,7 +33,7 @@ pub fn infer_topology(
                 None => known.push((*address, info)),
             },
             Some(Err(error)) => faults.push(format!("{address} {}", error.predicate())),
-            None => faults.push(format!("{address} was not asked")),
+            None => faults.push(format!("{address} was not queried")),
         }
     }
     if !faults.is_empty() {
@@ -52,7 +52,7 @@ pub fn infer_topology(
         .map(|(address, info)| {
             let (host, port) = (&info.primary_host, info.primary_port);
             format!(
-                "{address} follows {host}:{port}, which is not in the list: add it, or make {address} a master first"
+                "{address} replicates from {host}:{port}, which is not in the list: add it, or make {address} a primary first"
             )
         })
         .collect();
@@ -69,14 +69,14 @@ pub fn infer_topology(
             let names: Vec<String> = several.iter().map(|(address, _)| address.to_string()).collect();
             let names = names.join(" and ");
             return Err(vec![format!(
-                "{names} have data or replicas, and neither follows the other: keep one, and empty the others or make them \
-                 its replicas"
+                "{names} have data or replicas, and neither replicates from the other: keep one, and empty the others or make them its \
+                 replicas"
             )]);
         }
     };
     let Some(primary) = primary else {
         return Err(vec![
-            "all instances are replicas of each other: make one a master".to_owned(),
+            "all instances are replicas of each other: make one a primary".to_owned(),
         ]);
     };
     let joins = |info: &InstanceInfo, address: Address| info.role == Role::Primary && address != primary;
@@ -161,16 +161,16 @@ mod tests {
     #[test]
     fn data_is_never_chosen_by_chance() {
         let two = formed(&[(A, None, 7), (B, None, 1)]).unwrap_err();
-        assert!(two.contains("neither follows the other"), "{two}");
+        assert!(two.contains("neither replicates from the other"), "{two}");
         let followed = formed(&[(A, None, 0), (B, Some(A), 0), (C, None, 1)]).unwrap_err();
-        assert!(followed.contains("neither follows the other"), "{followed}");
+        assert!(followed.contains("neither replicates from the other"), "{followed}");
         let elsewhere = formed(&[(A, None, 0), (B, Some(C), 7)]).unwrap_err();
         assert!(
-            elsewhere.contains(&format!("follows {C}, which is not in the list")),
+            elsewhere.contains(&format!("replicates from {C}, which is not in the list")),
             "{elsewhere}"
         );
         let circle = formed(&[(A, Some(B), 0), (B, Some(A), 0)]).unwrap_err();
-        assert!(circle.contains("make one a master"), "{circle}");
+        assert!(circle.contains("make one a primary"), "{circle}");
     }
 
     /// The addresses of the file are those of services, and the replica follows its primary at another one.

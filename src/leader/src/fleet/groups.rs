@@ -47,7 +47,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
     for (name, wanted) in groups.filter(|(name, _)| request.covers_group(name)) {
         let mut rows = wanted.own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !may_be_in_file(row)) {
-            let line = format!("{} cannot be in the file: SENTINEL SET {name}", row.name);
+            let line = format!("{} cannot be set in the file: use SENTINEL SET {name}", row.name);
             draft.refuse(RefusalCode::Invalid, &[&"groups", name], vec![line]);
             continue;
         }
@@ -65,7 +65,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
             .iter()
             .find_map(|address| Some((*address, owners.insert(*address, name)?)));
         if let Some((address, other)) = twice {
-            let line = format!("{address} is in {other} and in {name}: an instance has one group");
+            let line = format!("{address} is in both {other} and {name}: an instance can belong to only one group");
             draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], vec![line]);
             continue;
         }
@@ -119,11 +119,11 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
     let formed = match formed {
         Ok(formed) => formed,
         Err(faults) => {
-            let mut lines = vec![format!("group {name} cannot be made:")];
+            let mut lines = vec![format!("group {name} cannot be created:")];
             lines.extend(faults.into_iter().map(|fault| format!("  {fault}")));
             if asks_for_password {
                 lines.push(
-                    "The password of the instances: auth-pass = { file = \"FILE\" } in the fleet file".to_owned(),
+                    "To set the instances' password: auth-pass = { file = \"FILE\" } in the fleet file".to_owned(),
                 );
             }
             return draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], lines);
@@ -188,7 +188,7 @@ fn strangers(draft: &FleetPlanDraft<'_>, formed: &InitialTopology) -> Vec<String
         // Replicas that are there already have their own ways to log in.
         let is_same = process.is_none() || its.has_password_of(wanted);
         (!is_same).then(|| {
-            format!("{address} has another password than {primary}: give both the same requirepass and masterauth")
+            format!("{address} and {primary} have different passwords: give both the same requirepass and masterauth")
         })
     };
     formed.instances.iter().filter_map(fault).collect()
@@ -208,7 +208,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, group: &Arc
     let mut nodes = members.filter(|(_, member)| member.quarantine.as_ref().is_some_and(is_node));
     if let Some((address, _)) = nodes.next() {
         draft.plan.mind.push(format!(
-            "group {} gets no orders: {address} {}.",
+            "group {} is not reconfigured: {address} {}.",
             group.name,
             RedisCluster::NO_GROUP
         ));

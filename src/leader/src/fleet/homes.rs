@@ -43,7 +43,7 @@ fn other_home(state: &State, pool: &Pool) -> Option<String> {
         let other = state.homes_of(&server.group).find(|other| other != home)?;
         let group = &server.group;
         Some(format!(
-            "pool {name} is at home in {home}, and another pool with its group {group} in {other}"
+            "pool {name} has home region {home}, but another pool that shares its group {group} has home region {other}"
         ))
     })
 }
@@ -64,13 +64,13 @@ fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
             ["has its primary", "have their primaries"],
         );
         lines.push(format!(
-            "Pool {name}: {groups_have} outside {home}. This moves none: cfgserver region home {}",
+            "Pool {name}: {groups_have} outside {home}. Applying the file moves no primaries: cfgserver region home {}",
             shell::option("--pool", name)
         ));
     }
     if !cannot.is_empty() {
         let groups_have = count_with_verb(cannot.len() as u64, "group", ["has", "have"]);
-        lines.push(format!("Pool {name}: {groups_have} no instance in {home}, its home."));
+        lines.push(format!("Pool {name}: {groups_have} no instance in the home region {home}."));
     }
     lines
 }

@@ -104,13 +104,13 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Addres
         ValueVerdict::Conflict => {
             let lines = vec![
                 format!(
-                    "{} has the instances {}, the last apply set {}, and the file has {}",
+                    "{} currently has instances {}, the last apply set {}, and the file has {}",
                     group.name,
                     texts(&present),
                     texts(&last.unwrap_or_default()),
                     texts(&file)
                 ),
-                "Take what is there into the file first: cfgserver export --format toml".to_owned(),
+                "Update the file with the current instances first: cfgserver export --format toml".to_owned(),
             ];
             draft.refuse(RefusalCode::Conflict, &[&"groups", &group.name], lines);
         }
@@ -173,10 +173,10 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
             }
         }
         Err(MembershipBlockers { mut lines, with_keys }) => {
-            lines.push("Correct the address or the instance.".to_owned());
+            lines.push("Correct the address or fix the instance.".to_owned());
             if let Some(address) = with_keys.first() {
                 lines.push(format!(
-                    "To delete the data of an instance: {}",
+                    "To delete an instance's data: {}",
                     shell::option("--discard-data", address)
                 ));
             }

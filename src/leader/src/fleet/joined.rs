@@ -36,7 +36,7 @@ impl JoinedInstance {
     /// Reads the replies to `INFO` and to the script that checks permissions.
     pub fn read(replies: &[Reply]) -> Result<Self, String> {
         let [Reply::Bulk(info), permissions] = replies else {
-            return Err("it does not reply to INFO".to_owned());
+            return Err("no reply to INFO".to_owned());
         };
         let denied = match permissions {
             Reply::Error(why) => Some(format!("scripts ({why})")),
@@ -159,7 +159,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
             draft.refuse(
                 RefusalCode::Invalid,
                 &[],
-                vec![format!("--fill {pool}: no [joined] section has this pool")],
+                vec![format!("--fill {pool}: this pool is not in any [joined] section")],
             );
         }
     }
@@ -219,7 +219,7 @@ pub(super) fn remove(draft: &mut FleetPlanDraft<'_>, name: &PoolName, joined: &J
         .push(FleetPlanLine::SeparatePools { name: name.clone() });
     let [one, other] = &joined.pools;
     draft.plan.mind.push(format!(
-        "Pools {one} and {other} keep their data, and get none of each other's writes any more."
+        "Pools {one} and {other} keep their data, but no longer receive each other's writes."
     ));
 }
 
@@ -232,7 +232,7 @@ fn sides<'a>(
     owners: &mut BTreeMap<&'a GroupName, PoolName>,
 ) -> Result<[(&'a Pool, &'a str); 2], Vec<String>> {
     let regions =
-        Regions::of(state).ok_or_else(|| vec!["the fleet has no regions: name them under [regions]".to_owned()])?;
+        Regions::of(state).ok_or_else(|| vec!["the fleet has no regions: define them under [regions]".to_owned()])?;
     let find = |pool: &PoolName| {
         state
             .pool(pool.as_str())
@@ -241,7 +241,7 @@ fn sides<'a>(
     let (one, other) = (find(&pools[0])?, find(&pools[1])?);
     let mut reasons = Vec::from_iter(ring_fault(one, other));
     if state.pool(name.as_str()).is_some() {
-        reasons.push("a pool has this name, and proxies could not tell them apart".to_owned());
+        reasons.push("a pool already has this name, so proxies could not tell them apart".to_owned());
     }
     let mut found = [""; 2];
     for (side, pool) in [one, other].into_iter().enumerate() {
@@ -260,21 +260,21 @@ fn sides<'a>(
             .filter_map(|group| Some((&group.name, owners.insert(&group.name, name.clone())?)));
         if let Some((group, owner)) = taken.last() {
             reasons.push(format!(
-                "group {group} of pool {} is in joined {owner} already",
+                "group {group} of pool {} is already in joined {owner}",
                 pool.name
             ));
         }
         match region(state, regions, &groups) {
             Ok(region) => found[side] = region,
             Err(why) => reasons.push(format!(
-                "all instances of pool {} must stand in one region: {why}",
+                "all instances of pool {} must be in one region: {why}",
                 pool.name
             )),
         }
         reasons.extend(groups.iter().find_map(|group| events_fault(state, group)));
     }
     if found[0] == found[1] && !found[0].is_empty() {
-        reasons.push(format!("both pools stand in {}", found[0]));
+        reasons.push(format!("both pools are in {}", found[0]));
     }
     if reasons.is_empty() {
         Ok([(one, found[0]), (other, found[1])])
@@ -299,7 +299,7 @@ fn ring_fault(one: &Pool, other: &Pool) -> Option<String> {
     let alone = abbreviate_names(alone.map(ToString::to_string));
     if !alone.is_empty() {
         return Some(format!(
-            "{names} need servers of the same names, and only one has {alone}"
+            "{names} must have the same server names, but only one has {alone}"
         ));
     }
     let pairs = || own.values().zip(others.values());
@@ -319,11 +319,11 @@ fn region<'a>(state: &State, regions: Regions<'a>, groups: &[&Group]) -> Result<
         .filter_map(|group| state.membership(group.id))
         .flat_map(|known| known.joining.keys());
     let mut all = groups.iter().flat_map(|group| group.members.keys()).chain(joining);
-    let first = all.next().ok_or("it has none")?;
+    let first = all.next().ok_or("the pool has no instances")?;
     let region = regions.of_ip(first.ip);
     match all.find(|other| regions.of_ip(other.ip) != region) {
-        _ if region.is_empty() => Err(format!("{first} is in no zone")),
-        Some(other) => Err(format!("{first} is in {region}, and {other} is not")),
+        _ if region.is_empty() => Err(format!("{first} is not in any zone")),
+        Some(other) => Err(format!("{first} is in {region}, but {other} is not")),
         None => Ok(region),
     }
 }
@@ -333,7 +333,7 @@ fn region<'a>(state: &State, regions: Regions<'a>, groups: &[&Group]) -> Result<
 fn events_fault(state: &State, group: &Group) -> Option<String> {
     let (events, source) = state.desired_redis_settings(group).remove("notify-keyspace-events")?;
     (!has_expired_events(events)).then(|| {
-        format!("notify-keyspace-events in {source} needs E and x: expiries are told from deletions by their events")
+        format!("notify-keyspace-events in {source} must include E and x: these events distinguish expirations from deletions")
     })
 }
 
@@ -368,8 +368,8 @@ fn check_new(
         {
             match around.joined.get(&address) {
                 Some(Ok(instance)) => seen[side].push((address, instance)),
-                Some(Err(why)) => reasons.push(format!("{address} cannot be asked: {why}")),
-                None => reasons.push(format!("{address} was not asked")),
+                Some(Err(why)) => reasons.push(format!("{address} cannot be queried: {why}")),
+                None => reasons.push(format!("{address} was not queried")),
             }
         }
     }
@@ -377,7 +377,7 @@ fn check_new(
     let old = all().find(|(_, its)| !its.info.release.has_functions());
     reasons.extend(old.map(|(address, its)| {
         format!(
-            "{address} runs {}, and joined pools need Redis 7.0 or later",
+            "{address} runs {}, but joined pools require Redis 7.0 or later",
             its.info.release.label()
         )
     }));
@@ -385,7 +385,7 @@ fn check_new(
         .filter(|_| old.is_none())
         .find_map(|(address, its)| Some((address, its.denied.as_ref()?)));
     reasons.extend(
-        denied.map(|(address, denied)| format!("the user at {address} may not run {denied}: it needs ~* &* +@all")),
+        denied.map(|(address, denied)| format!("the user at {address} is not allowed to run {denied}: it needs ~* &* +@all")),
     );
     reasons.extend(release_fault(draft, sides));
     let has_keys = seen
@@ -402,7 +402,7 @@ fn check_new(
         ([_, true], _) | (_, [_, false]) => Some(1),
         _ => {
             reasons.push(format!(
-                "both pools have keys. Name the one whose keys are replaced: {} or {}",
+                "both pools have keys. Choose the pool whose keys will be replaced: {} or {}",
                 shell::option("--fill", other),
                 shell::option("--fill", one)
             ));
@@ -443,7 +443,8 @@ fn warnings(
     fill: Option<usize>,
 ) -> Vec<String> {
     let mut lines = vec![format!(
-        "Joined {name}: a lock can be held in both regions, and a queue can lose or repeat an element: cfgserver joined {} counts such commands.",
+        "Joined {name}: a lock can be held in both regions at once, and a queue can lose or duplicate an element: cfgserver joined {} \
+         counts such commands.",
         shell::operand_with(&sides[fill.map_or(0, |fill| 1 - fill)].0.name, "--check")
     )];
     let mut warn = |is: &dyn Fn(&JoinedInstance) -> bool, text: &str| {
@@ -474,12 +475,12 @@ fn warnings(
         "maxmemory is lower than elsewhere. A DEL of a key that only this region has evicted does not reach the other one.",
     );
     let has_others = |its: &JoinedInstance| keys_per_database(&its.text).into_keys().any(|database| database != 0);
-    warn(&has_others, "keys in other databases than 0 are not passed on.");
+    warn(&has_others, "keys in databases other than 0 are not replicated to the other region.");
     let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());
     let is_short = |its: &JoinedInstance| backlog(its).is_some_and(|bytes| bytes < BACKLOG_BYTES_MIN);
     warn(
         &is_short,
-        "repl-backlog-size should hold the writes during a restart of the keepers; else all keys are copied again.",
+        "repl-backlog-size should be large enough for the writes during a keeper restart; otherwise all keys are copied again.",
     );
     if let Some(fill) = fill {
         let most = |side: usize, of: fn(&InstanceInfo) -> u64| {
@@ -493,18 +494,18 @@ fn warnings(
         let short = limits.min().filter(|limit| *limit < needed).map(data_size);
         lines.extend(short.map(|limit| {
             format!(
-                "Each region holds all data, up to {} in a group; an instance of {pool} may use {limit}.",
+                "Each region holds all the data, up to {} per group, but an instance of {pool} is limited to {limit}.",
                 data_size(needed)
             )
         }));
         let keys = most(fill, |info| info.keys);
         lines.extend((keys > 0).then(|| {
             format!(
-                "The keys of {pool} are replaced, up to {} in a group. A keeper saves those that differ.",
+                "The keys of {pool} will be replaced, up to {} per group. A keeper saves those that differ.",
                 count(keys, "key")
             )
         }));
     }
-    lines.push("Keepers add E, x, e and h to notify-keyspace-events of the primaries.".to_owned());
+    lines.push("Keepers add E, x, e and h to notify-keyspace-events on the primaries.".to_owned());
     lines
 }

@@ -41,7 +41,7 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
         };
         draft.plan.mind.push(format!("{what}: {setting}, {then}"));
     };
-    let asks = format!("{MIN_REPLICAS} asks for more replicas than there will be");
-    mind(&refusing, &asks, "so a new primary refuses all writes.");
+    let asks = format!("{MIN_REPLICAS} requires more replicas than there will be");
+    mind(&refusing, &asks, "so a new primary would refuse all writes.");
     mind(&never, &format!("{PRIORITY} is 0"), "so the primary never moves there.");
 }

@@ -17,8 +17,8 @@ pub(super) fn check_age(draft: &mut FleetPlanDraft<'_>) {
     let changes = !draft.plan.changes.is_empty() || !passed_on(draft).is_empty();
     if is_old && !request.is_partial() && request.revision.is_none() && changes {
         let lines = vec![
-            "this file was applied before, and another one since: an old file must not take the fleet back".to_owned(),
-            format!("If that is meant: {ALLOW_REVERT}"),
+            "this file was applied before, and a different one has been applied since: applying it again would revert the fleet".to_owned(),
+            format!("If this is intended: {ALLOW_REVERT}"),
         ];
         draft.refuse_without(ALLOW_REVERT, RefusalCode::Conflict, &[], lines);
     }
@@ -31,7 +31,7 @@ pub(super) fn check_revision(draft: &mut FleetPlanDraft<'_>) {
         return;
     };
     if revision > draft.plan.revision {
-        let line = format!("revision {revision} is yet to come: this is {}", draft.plan.revision);
+        let line = format!("revision {revision} does not exist yet: the current revision is {}", draft.plan.revision);
         return draft.refuse(RefusalCode::Conflict, &[], vec![line]);
     }
     let touched = draft.change.pools.iter().filter(|(_, pool)| pool.on > revision);
@@ -66,7 +66,7 @@ pub(super) fn check_revision(draft: &mut FleetPlanDraft<'_>) {
     let groups = change.settings.len() + change.removed.len() + change.members.len();
     let all = change.pools.len() + change.redis_clusters.len() + change.joined.len() + groups + passed_on.len();
     let mut lines = vec![format!(
-        "not applied: {} of {all} was changed after revision {revision}, on which the plan was made",
+        "not applied: {} of {all} changed after revision {revision}, which the plan is based on",
         changed.len()
     )];
     lines.extend(changed);

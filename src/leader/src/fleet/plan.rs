@@ -374,7 +374,7 @@ pub fn plan(state: &State, request: &FleetRequest, around: &FleetPlanInput<'_>) 
     let bytes = rmp_serde::to_vec_named(&draft.change).map_or(usize::MAX, |bytes| bytes.len());
     if bytes > ENTRY_BYTES_MAX {
         let lines = vec![
-            format!("this changes {bytes} bytes at once, and the most is {ENTRY_BYTES_MAX}"),
+            format!("this change is {bytes} bytes, but the limit is {ENTRY_BYTES_MAX}"),
             "Apply it pool by pool: --only POOL".to_owned(),
         ];
         draft.refuse(RefusalCode::TooLarge, &[], lines);
@@ -410,7 +410,7 @@ fn check_names(draft: &mut FleetPlanDraft<'_>) {
             draft.refuse(
                 RefusalCode::Invalid,
                 &[],
-                vec![format!("--only {name}: the file has no pool and no group of this name")],
+                vec![format!("--only {name}: the file has no pool or group with this name")],
             );
         }
     }
@@ -419,7 +419,7 @@ fn check_names(draft: &mut FleetPlanDraft<'_>) {
             draft.refuse(
                 RefusalCode::Invalid,
                 &[],
-                vec![format!("--allow-key-moves {pool}: there is no pool of this name")],
+                vec![format!("--allow-key-moves {pool}: there is no pool with this name")],
             );
         }
     }

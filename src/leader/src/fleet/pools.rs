@@ -61,7 +61,7 @@ fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &PoolName, wanted: &PoolCon
                 meant.unwrap_or_default()
             ),
             format!(
-                "A new group needs its instances: [groups.{}], instances = [...]",
+                "A new group needs instances: [groups.{}], instances = [...]",
                 server.group
             ),
         ];
@@ -89,8 +89,8 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     if values.is_empty() && !outrunning.is_empty() {
         values.push(ValueChange::new(
             "ring",
-            "that of the proxies".to_owned(),
-            "that of the file".to_owned(),
+            "the proxies' ring".to_owned(),
+            "the file's ring".to_owned(),
         ));
     }
     let (old, new) = (present.ring(), config.ring());
@@ -124,10 +124,10 @@ fn refuse_older(draft: &mut FleetPlanDraft<'_>, pool: &Pool, proxies: &[String])
     };
     let lines = vec![
         format!(
-            "proxy {first}{more} {verb} a later ring of pool {name} than the backup has from which the cluster was restored."
+            "proxy {first}{more} {verb} a newer ring for pool {name} than the backup that the cluster was restored from."
         ),
         format!(
-            "If this is the present file, and has that ring: {}",
+            "If this file is current and has that ring: {}",
             shell::option("--allow-key-moves", name)
         ),
     ];
@@ -171,8 +171,8 @@ impl KeyMoveCause {
 }
 
 fn cause(before: &PoolConfig, after: &PoolConfig) -> KeyMoveCause {
-    const LARGER: &str = "To get more memory, give the same servers larger instances: no key moves.";
-    const MOVE: &str = "To move the data of a server, change the instances of its group: no key moves.";
+    const LARGER: &str = "To add memory, give the same servers larger instances: no keys move.";
+    const MOVE: &str = "To move a server's data, change the instances of its group: no keys move.";
     let (old, new) = (by_name(before), by_name(after));
     let added: Vec<&ServerName> = new.keys().filter(|name| !old.contains_key(*name)).copied().collect();
     let removed: Vec<&ServerName> = old.keys().filter(|name| !new.contains_key(*name)).copied().collect();
@@ -187,35 +187,35 @@ fn cause(before: &PoolConfig, after: &PoolConfig) -> KeyMoveCause {
     let regrouped = other(|old, new| old.group != new.group);
     let weighed = other(|old, new| old.weight != new.weight);
     let rules = if before.rules.hash != after.rules.hash {
-        Some("another hash")
+        Some("changing the hash")
     } else if before.rules.distribution != after.rules.distribution {
-        Some("another distribution")
+        Some("changing the distribution")
     } else if before.rules.hash_tag != after.rules.hash_tag {
-        Some("another hash tag")
+        Some("changing the hash tag")
     } else {
         None
     };
     if let Some(rule) = rules {
-        const AGREE: &str = "Proxies and clients have to agree on the ring: leave it as it is.";
+        const AGREE: &str = "Proxies and clients must agree on the ring: leave it unchanged.";
         return KeyMoveCause::singular(rule, None, AGREE);
     }
     if let ([name, ..], [_, ..]) = (added.as_slice(), removed.as_slice()) {
-        const KEEP: &str = "The name of a server places its keys: keep it when the instances change.";
-        return KeyMoveCause::singular("another name for a server", Some(name), KEEP);
+        const KEEP: &str = "A server's name determines which keys it gets: keep the name when the instances change.";
+        return KeyMoveCause::singular("renaming a server", Some(name), KEEP);
     }
     let removal = || {
-        const REPLACE: &str = "To replace its instances, change them in its group: no key moves.";
+        const REPLACE: &str = "To replace a server's instances, change them in its group: no keys move.";
         let servers = KeyMoveCause::of_servers(&removed, "server {}", "{} servers", REPLACE)?.subject;
         Some(KeyMoveCause::singular(
-            &format!("the removal of {servers}"),
+            &format!("removing {servers}"),
             None,
             REPLACE,
         ))
     };
     KeyMoveCause::of_servers(
         &regrouped,
-        "another group for server {}",
-        "other groups for {} servers",
+        "changing the group of server {}",
+        "new groups for {} servers",
         MOVE,
     )
     .or_else(|| KeyMoveCause::of_servers(&added, "a new server", "{} new servers", LARGER))
@@ -223,8 +223,8 @@ fn cause(before: &PoolConfig, after: &PoolConfig) -> KeyMoveCause {
     .or_else(|| {
         KeyMoveCause::of_servers(
             &weighed,
-            "another weight of server {}",
-            "other weights of {} servers",
+            "changing the weight of server {}",
+            "new weights for {} servers",
             LARGER,
         )
     })
@@ -240,7 +240,7 @@ fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig
     } = cause(&pool.config, config);
     let name = &pool.name;
     let share_text = match share.is_zero() {
-        true => "the keys that have one".to_owned(),
+        true => "the keys that have a hash tag".to_owned(),
         false => format!("{share} of its keys"),
     };
     let mut lines = vec![format!(
@@ -248,17 +248,17 @@ fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig
     )];
     if let Some(keys) = keys_of(draft, &pool.config).filter(|_| !share.is_zero()) {
         lines.push(format!(
-            "About {} keys would be missing for clients. While proxies restart, some use the old ring and some the new one.",
+            "Clients would find about {} keys missing. While proxies restart, some use the old ring and some the new one.",
             out_of(u128::from(keys) * u128::from(share.millionths) / 1_000_000, keys)
         ));
     }
     lines.push(advice.to_owned());
     lines.push(format!(
-        "To give the pool more servers that take their keys along: cfgserver split {}",
+        "To add servers to the pool and move their keys with them: cfgserver split {}",
         shell::operand(name)
     ));
     lines.push(format!(
-        "If the keys may be lost (a cache): {}",
+        "If losing the keys is acceptable (a cache): {}",
         shell::option("--allow-key-moves", name)
     ));
     match server {

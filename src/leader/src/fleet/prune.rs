@@ -14,7 +14,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     let (state, request) = (draft.state, draft.request);
     if request.is_partial() {
         if request.prune.is_some() {
-            let line = "--prune needs the whole file: leave out --only".to_owned();
+            let line = "--prune needs the whole file: omit --only".to_owned();
             draft.refuse(RefusalCode::Invalid, &[], vec![line]);
         }
         return;
@@ -61,7 +61,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
                 .map(|(number, noun)| text::count(number as u64, noun) + " and ")
                 .collect();
             let (some, all) = (groups.len(), state.group_count());
-            let line = format!("--prune would remove {pools}{some} of {all} groups. If that is meant: --prune {count}");
+            let line = format!("--prune would remove {pools}{some} of {all} groups. If this is intended: --prune {count}");
             draft.refuse(RefusalCode::Invalid, &[], vec![line]);
         }
         Some(_) => {

@@ -89,7 +89,7 @@ pub(super) fn abnormal(
     match check(name, value) {
         Ok(normal) if normal.0 == name && normal.1 == value => None,
         Ok((name, value)) => Some(format!(
-            "settings of Redis are sent in their normal form: {name} {value}"
+            "Redis settings must be sent in normalized form: {name} {value}"
         )),
         Err(fault) => Some(fault),
     }
@@ -502,32 +502,32 @@ impl RolloutWarnings {
             )
         };
         if self.deleting > 0 {
-            let line = format!("{}: they delete keys as soon as this is set.", use_much(self.deleting));
+            let line = format!("{}: keys will be evicted as soon as this is set.", use_much(self.deleting));
             mind.push(line);
         }
         if self.refusing > 0 {
-            let line = format!("{}: they refuse writes when it is full.", use_much(self.refusing));
+            let line = format!("{}: writes will be refused once it is reached.", use_much(self.refusing));
             mind.push(line);
         }
         if self.changing.len() > 1 && draft.request.only.is_empty() && draft.request.soak_ms == 0 {
             let pool = self.changing.iter().find_map(|group| after.pools_of(group).first());
             let pool = pool
-                .map(|pool| format!("One pool first: {}. ", shell::option("--only", pool)))
+                .map(|pool| format!("To start with one pool: {}. ", shell::option("--only", pool)))
                 .unwrap_or_default();
-            mind.push(format!("{pool}A pause after the first group: --soak 10m."));
+            mind.push(format!("{pool}To pause after the first group: --soak 10m."));
         }
         for (reason, number) in &self.left_alone {
-            mind.push(format!("{} left alone: {reason}.", count_are(*number, "instance")));
+            mind.push(format!("{} skipped: {reason}.", count_are(*number, "instance")));
         }
         if let Some(first) = self.silent.first() {
             let instances_do = count_with_verb(self.silent.len() as u64, "instance", ["does", "do"]);
             mind.push(format!(
-                "{instances_do} not answer CONFIG GET, such as {first}: see cfgserver config."
+                "{instances_do} not reply to CONFIG GET, such as {first}: see cfgserver config."
             ));
         }
         if self.unsaved > 0 {
             mind.push(format!(
-                "{} would lose settings at a restart, because CONFIG REWRITE failed: it is tried again.",
+                "{} would lose settings on restart because CONFIG REWRITE failed: it will be retried.",
                 count(self.unsaved, "instance")
             ));
         }

@@ -125,7 +125,7 @@ fn reshape(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) -> Option<(Slot
         let lines = planned
             .refused
             .iter()
-            .map(|why| format!("{name} cannot get its shards and replicas: {why}"));
+            .map(|why| format!("cannot set up the shards and replicas of {name}: {why}"));
         draft.refuse(RefusalCode::CannotChange, &[&SECTION, name, &option], lines.collect());
         return None;
     }
@@ -134,7 +134,7 @@ fn reshape(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) -> Option<(Slot
     }
     let is_observed = config(draft.request, &seen.cluster.config).mode == GroupMode::Observe;
     let observed =
-        is_observed.then(|| format!("{name} is in mode observe: its shards and replicas change when that ends."));
+        is_observed.then(|| format!("{name} is in observe mode: its shards and replicas will not change until it leaves that mode."));
     draft.plan.mind.extend(observed);
     let present = if founds { 0 } else { seen.picture.shards.len() };
     draft.plan.changes.push(FleetPlanLine::ReshapeRedisCluster {
@@ -158,7 +158,7 @@ fn refuse_if_busy(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster) -> bool 
         return false;
     };
     let line = format!(
-        "the {} of {name} is under way: wait for it, or: cfgserver changes cancel {}",
+        "the {} of {name} is in progress: wait for it to finish, or run: cfgserver changes cancel {}",
         slots.goal,
         shell::operand(name)
     );
@@ -179,7 +179,7 @@ fn refuse_taken_names(draft: &mut FleetPlanDraft<'_>) {
             (false, true) => "group",
             (false, false) => continue,
         };
-        let line = format!("{name} is the name of a {other} and of a Redis Cluster: give one of them another");
+        let line = format!("{name} is the name of both a {other} and a Redis Cluster: rename one of them");
         draft.refuse(RefusalCode::Invalid, &[&SECTION, name], vec![line]);
     }
 }
@@ -209,7 +209,7 @@ fn refuse_shared_spares(draft: &mut FleetPlanDraft<'_>) {
     for (name, wanted) in &fleet.redis_clusters {
         for spare in &wanted.spares {
             if let Some(other) = owners.insert(*spare, format!("a spare of {name}")) {
-                let line = format!("{spare} is {other}, and a spare of {name}: an instance has one owner");
+                let line = format!("{spare} is {other} and also a spare of {name}: an instance can have only one owner");
                 draft.refuse(RefusalCode::Invalid, &[&SECTION, name, &"spares"], vec![line]);
             }
         }
@@ -230,13 +230,13 @@ fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &RedisClusterName, wanted: 
         foreign,
         wanted.seeds.iter().find_map(|seed| seed.parse::<HostPort>().err()),
     ) {
-        (Some(row), _) => format!("{} is no setting of a Redis Cluster", row.name),
+        (Some(row), _) => format!("{} is not a Redis Cluster setting", row.name),
         (None, Some(error)) => error.to_string(),
         (None, None) if wanted.seeds.is_empty() && wanted.shape.shards.is_none() => {
             format!("{name} needs seeds: the addresses of some of its nodes")
         }
         (None, None) if wanted.shape.shards == Some(0) || wanted.shape.min_nodes() > RedisCluster::NODES_MAX => {
-            format!("{name} can have from 1 shard to {} nodes", RedisCluster::NODES_MAX)
+            format!("{name} must have at least 1 shard and at most {} nodes", RedisCluster::NODES_MAX)
         }
         (None, None) if wanted.seeds.len().max(wanted.spares.len()) > RedisCluster::NODES_MAX => {
             format!("{name} has more than {} seeds or spares", RedisCluster::NODES_MAX)
@@ -257,9 +257,9 @@ fn seed_fault(seen: &SeedDiscovery, seed: &String, cluster: &RedisCluster) -> Op
                 .reshaping
                 .as_ref()
                 .is_some_and(|(goal, _)| *goal == SlotGoal::Found);
-            (!founds).then(|| format!("seed {seed} is in no Redis Cluster that has slots"))
+            (!founds).then(|| format!("seed {seed} is not in a Redis Cluster with assigned slots"))
         }
-        Ok(_) => Some(format!("seed {seed} is a node of another Redis Cluster")),
+        Ok(_) => Some(format!("seed {seed} belongs to a different Redis Cluster")),
         Err(_) if seed.parse().is_ok_and(|address| cluster.node_at(address).is_some()) => None,
         Err(why) => Some(format!("seed {seed} {why}")),
     }
@@ -282,14 +282,14 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
         .filter_map(|seed| seed_fault(seen, seed, found))
         .collect();
     let is_unseen = faults.is_empty() && found.nodes.is_empty();
-    faults.extend(is_unseen.then(|| format!("{name} has no seeds, and no spare that is empty")));
+    faults.extend(is_unseen.then(|| format!("{name} has no seeds and no empty spare")));
     let recorded = draft.state.redis_clusters().map(Arc::as_ref);
     let planned = draft.input.seeds.values().map(|seen| &seen.cluster);
     let mut others = recorded
         .chain(planned.filter(|other| other.name < *name))
         .filter(|other| other.name != *name);
     let same = others.find(|other| found.nodes.keys().any(|id| other.nodes.contains_key(id)));
-    faults.extend(same.map(|other| format!("the seeds of {name} lead to the Redis Cluster {}", other.name)));
+    faults.extend(same.map(|other| format!("the seeds of {name} belong to Redis Cluster {}", other.name)));
     let claimed = found.nodes.iter().filter(|_| same.is_none()).find_map(|(id, node)| {
         let owner = draft.state.other_owner(found, node.address, id)?;
         matches!(owner, InstanceOwner::RedisCluster(_, ClusterClaim::Node)).then(|| format!("{} {owner}", node.address))
@@ -298,7 +298,7 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
     let unresolved = seen.picture.unresolved_names().next();
     faults.extend(unresolved.map(|host| {
         format!(
-            "a node announces the host name {host} (cluster-announce-ip), which the nodes of cfgserver cannot resolve"
+            "a node announces the host name {host} (cluster-announce-ip), which the cfgserver nodes cannot resolve"
         )
     }));
     let in_group = found
@@ -306,13 +306,13 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
         .values()
         .find_map(|node| Some((node.address, draft.state.group_at(node.address)?)));
     faults.extend(
-        in_group.map(|(address, group)| format!("{address} is in group {0}: SENTINEL REMOVE {0} first", group.name)),
+        in_group.map(|(address, group)| format!("{address} is in group {0}: run SENTINEL REMOVE {0} first", group.name)),
     );
     if refuse_seeds(
         draft,
         name,
         faults,
-        "The seeds must be nodes of one Redis Cluster. For a new one: empty instances, and shards = N.",
+        "The seeds must be nodes of the same Redis Cluster. To create a new one, use empty instances and set shards = N.",
     ) {
         return;
     }
@@ -363,7 +363,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
         draft,
         name,
         faults,
-        &format!("If {name} is to be another Redis Cluster from now on: --overwrite"),
+        &format!("If {name} should refer to a different Redis Cluster from now on: --overwrite"),
     ) {
         return;
     }
@@ -477,7 +477,7 @@ fn mind_spares(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) {
         draft
             .plan
             .mind
-            .extend(fault.map(|why| format!("{spare} is no use as a spare of {name}: it {why}.")));
+            .extend(fault.map(|why| format!("{spare} cannot be used as a spare of {name}: it {why}.")));
     }
     // The plan for new shards and replicas has these warnings for the spares that it takes.
     if seen

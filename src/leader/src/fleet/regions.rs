@@ -22,12 +22,12 @@ pub(super) fn check(draft: &mut FleetPlanDraft<'_>) {
             } else if let Some(other) = owners.insert(zone, name) {
                 refused.push((
                     name.clone(),
-                    format!("zone {zone} is in the regions {other} and {name}"),
+                    format!("zone {zone} is in two regions, {other} and {name}"),
                 ));
             }
         }
         if fleet.zones.contains_key(name) && !zones.contains(name) {
-            let line = format!("region {name} has the name of a zone that is not in it");
+            let line = format!("region {name} has the same name as a zone outside it");
             refused.push((name.clone(), line));
         }
     }
@@ -64,7 +64,7 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     }
     if stay > 0 {
         let groups_stay = count_with_verb(stay, "group", ["stays", "stay"]);
-        let line = format!("{groups_stay} in the region of the primary in an automatic failover (failover-region).");
+        let line = format!("{groups_stay} in the primary's region during an automatic failover (failover-region).");
         draft.plan.mind.push(line);
     }
     if leave > 0 {

@@ -206,7 +206,7 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
         if draft.request.beside_sentinels {
             draft.plan.mind.push(line);
         } else {
-            let lines = vec![line, format!("To let both act: {BESIDE_SENTINELS}")];
+            let lines = vec![line, format!("To run both anyway: {BESIDE_SENTINELS}")];
             draft.refuse_without(BESIDE_SENTINELS, RefusalCode::Watched, &[], lines);
         }
     }
@@ -228,7 +228,7 @@ pub fn sentinel_conflict_warning(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>
 pub fn hidden_sentinels_warning(groups: &[GroupName]) -> Option<String> {
     let groups = named(groups.iter())?;
     Some(format!(
-        "Whether a Sentinel watches {groups} cannot be seen: the nodes' user may use neither PUBSUB NUMSUB nor CLIENT LIST."
+        "Cannot check whether a Sentinel monitors {groups}: cfgserver's user is not allowed to run PUBSUB NUMSUB or CLIENT LIST."
     ))
 }
 

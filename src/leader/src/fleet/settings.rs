@@ -114,7 +114,7 @@ fn refuse_programs(draft: &mut FleetPlanDraft<'_>) {
     for (of, own) in std::iter::once(("defaults", &fleet.defaults)).chain(pools) {
         let mut rows = own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !groups::may_be_in_file(row)) {
-            let line = format!("{} cannot be in the file: set it with SENTINEL SET", row.name);
+            let line = format!("{} cannot be set in the file: use SENTINEL SET", row.name);
             draft.refuse(RefusalCode::Invalid, &[&of], vec![line]);
         }
     }
@@ -160,7 +160,7 @@ fn refuse_contradictions(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>
 fn contradiction(group: &GroupName, pools: &[&PoolName], name: &str) -> String {
     let pools: Vec<String> = pools.iter().map(ToString::to_string).collect();
     let pools = pools.join(" and ");
-    format!("group {group} serves the pools {pools}, and they do not agree on {name}: set it in [groups.{group}]")
+    format!("group {group} serves pools {pools}, which disagree on {name}: set it in [groups.{group}]")
 }
 
 /// Plans an existing group's own settings. Returns the settings from the file, for the next
@@ -207,7 +207,7 @@ pub(super) fn plan_group(
             ValueVerdict::Conflict if !draft.request.overwrite => {
                 let lines = vec![
                     format!(
-                        "{} of {} was changed since the last apply: it is {}, and the file has {in_file}",
+                        "{} of {} has changed since the last apply: it is {}, but the file has {in_file}",
                         row.name,
                         group.name,
                         text(row, &config)

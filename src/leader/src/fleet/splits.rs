@@ -198,11 +198,11 @@ pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, name: &GroupName, wante
         let present: Vec<String> = split.instances.iter().map(ToString::to_string).collect();
         let lines = vec![
             format!(
-                "group {name} parts with {} at the moment, on {}:",
+                "group {name} is currently being split from {}, on {}:",
                 split.from,
                 present.join(" and ")
             ),
-            "  its instances can change when that is done: cfgserver changes".to_owned(),
+            "  its instances can be changed once the split is done: cfgserver changes".to_owned(),
         ];
         return draft.refuse(RefusalCode::CannotSplit, &[&"groups", name], lines);
     }
@@ -325,11 +325,11 @@ fn ways_out(draft: &FleetPlanDraft<'_>, pool: &PoolName, with_keys: &[Address]) 
     // Then the keys may be the only ones of a group that the backup does not know.
     let is_restored = draft.state.header().forgotten.is_some();
     let known = format!(
-        "if these instances had a group already, and the cluster is from an older backup: {}",
+        "if these instances already had a group, and the cluster was restored from an older backup: {}",
         shell::option("--allow-key-moves", pool)
     );
     let unneeded = format!(
-        "if their data is not needed, such as that of a split that was cancelled:{}",
+        "if their data is not needed, for example after a cancelled split:{}",
         discard_options(with_keys)
     );
     is_restored.then_some(known).into_iter().chain([unneeded]).collect()
@@ -350,7 +350,7 @@ fn against(
     let staying: Vec<&Address> = group.members.keys().filter(stays).collect();
     if staying.len() < 2 {
         faults.push(format!(
-            "{name} has one instance: the half that it keeps needs a second one, add it first"
+            "{name} has only one instance: the half that it keeps needs a second one, so add one first"
         ));
     }
     let home = state.region(group.primary);
@@ -358,8 +358,8 @@ fn against(
     let stays_home = group.config.failover_region == FailoverRegion::Same && staying.len() > 1;
     if stays_home && !replicas.any(|address| state.region(**address) == home) {
         faults.push(format!(
-            "{name} has one instance in region {home}, where its primary stays (failover-region): the half that it keeps needs a second one \
-             there, add it first"
+            "{name} has only one instance in region {home}, where its primary must stay (failover-region): the half that it keeps needs \
+             a second one there, so add one first"
         ));
     }
     let others: Vec<String> = state
@@ -369,7 +369,7 @@ fn against(
         .map(ToString::to_string)
         .collect();
     if !others.is_empty() {
-        faults.push(format!("{name} has keys of pool {} as well", others.join(" and ")));
+        faults.push(format!("{name} also holds keys of pool {}", others.join(" and ")));
     }
     if state
         .splits()
@@ -384,7 +384,7 @@ fn against(
     }
     if !data.release.supports_write_pause() {
         faults.push(format!(
-            "its primary runs {}, and cannot hold writes back: Redis 6.2 can",
+            "its primary runs {}, which cannot pause writes: Redis 6.2 or later is required",
             data.release
         ));
     }
@@ -402,13 +402,14 @@ fn against(
     };
     if let Some((first, more)) = proxies((draft.input.agentless_proxies)(&split.pool)) {
         faults.push(format!(
-            "proxy {first}{more} has no agent, so nobody knows its ring: give it one, or {}",
+            "proxy {first}{more} has no agent, so its ring is unknown: install an agent, or use {}",
             shell::option("--ignore-proxy", &first)
         ));
     }
     if let Some((first, more)) = proxies((draft.input.ejecting_proxies)(&split.pool)) {
         faults.push(format!(
-            "proxy {first}{more} has auto_eject_hosts, and sends keys to other servers when one fails: set it to false in its file"
+            "proxy {first}{more} has auto_eject_hosts enabled and sends keys to other servers when one fails: set it to false in the \
+             proxy's configuration"
         ));
     }
     faults.extend(parting.iter().find_map(|address| lacks_replicas(draft, *address)));
@@ -420,12 +421,12 @@ fn against(
             if sample.min_replicas > replicas {
                 let needed = sample.min_replicas;
                 faults.push(format!(
-                    "min-replicas-to-write is {needed}, and until all proxies follow, the half that {name} keeps has {replicas}: \
-                     lower it for that long, or add an instance first"
+                    "min-replicas-to-write is {needed}, but until all proxies are up to date, the half that {name} keeps has only \
+                     {replicas}: lower it temporarily, or add an instance first"
                 ));
             }
         }
-        Some(Err(why)) => faults.push(format!("its keys cannot be looked at: {why}")),
+        Some(Err(why)) => faults.push(format!("its keys cannot be sampled: {why}")),
         None => {}
     }
     faults
@@ -441,7 +442,8 @@ fn lacks_replicas(draft: &FleetPlanDraft<'_>, address: Address) -> Option<String
         Err(_) => return None,
     };
     (needed > replicas).then(|| {
-        format!("min-replicas-to-write of {address} is {needed}, and as a primary it would have {replicas}: lower it, or give it more replicas")
+        format!("min-replicas-to-write of {address} is {needed}, but as a primary it would have only {replicas}: lower the setting, or add \
+             replicas")
     })
 }
 
@@ -465,7 +467,7 @@ fn foreign(draft: &FleetPlanDraft<'_>, split: &DesiredSplit, group: &GroupName, 
         .count();
     (found > 0).then(|| {
         format!(
-            "{found} of {} keys that were looked at belong to other servers (auto_eject_hosts, clients without a proxy?): \
+            "{found} of {} sampled keys belong to other servers (auto_eject_hosts, or clients that bypass the proxy?): \
              --keep-foreign-keys leaves them in both halves",
             keys.len()
         )

@@ -39,7 +39,7 @@ pub(super) fn in_words(why: &WriteError) -> String {
                 .collect();
             each.join("; ")
         }
-        WriteError::NoGoodPrimary(why) if why.is_empty() => "Redis before 6.2 cannot hold writes back".to_owned(),
+        WriteError::NoGoodPrimary(why) if why.is_empty() => "Redis before 6.2 cannot pause writes".to_owned(),
         WriteError::NoGoodPrimary(why) => format!("the primary cannot step down: {why}"),
         other => other.to_string(),
     }

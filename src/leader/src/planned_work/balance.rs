@@ -216,7 +216,7 @@ impl BalancePlan {
     /// Formats the planned moves and their impact.
     pub fn summary(&self) -> Vec<String> {
         if self.moves.is_empty() {
-            return vec!["primaries are spread evenly".to_owned()];
+            return vec!["primaries are evenly balanced".to_owned()];
         }
         let mut lines = Vec::new();
         let mut hosts: Vec<&HostChange> = self.hosts.iter().collect();
@@ -237,7 +237,7 @@ impl BalancePlan {
         }
         lines.push(line + &in_redis_clusters(self.shard_moves));
         let left_alone = GroupedReasons(self.left_alone.clone()).lines().into_iter();
-        lines.extend(left_alone.map(|line| format!("  stays: {line}")));
+        lines.extend(left_alone.map(|line| format!("  not moved: {line}")));
         lines
     }
 }

@@ -102,7 +102,7 @@ pub fn check_drain(
             check.note(
                 DrainBlockerKind::SilentProxy,
                 proxy,
-                format!("its agent has been silent for {}", format_duration(silent_ms)),
+                format!("its agent has not reported for {}", format_duration(silent_ms)),
             );
         }
     }
@@ -166,9 +166,9 @@ impl DrainCheck<'_> {
             let drained: Vec<String> = drained.map(|(host, _)| host.to_string()).collect();
             for host in &nodes {
                 let why = match drained.as_slice() {
-                    [] => "a cfgserver node runs there, and the others are no majority without it".to_owned(),
+                    [] => "a cfgserver node runs there, and the other nodes do not form a majority".to_owned(),
                     hosts => format!(
-                        "a cfgserver node runs there, and {} is drained already",
+                        "a cfgserver node runs there, and {} is already drained",
                         hosts.join(", ")
                     ),
                 };
@@ -193,7 +193,7 @@ impl DrainCheck<'_> {
         let (state, hosts, times) = (self.state, &self.request.hosts, self.times);
         for cluster in state.redis_clusters_on_any(hosts) {
             let Some(picture) = seen.redis_cluster(&cluster.name) else {
-                self.note(DrainBlockerKind::NoReplica, &cluster.name, "it was not seen yet");
+                self.note(DrainBlockerKind::NoReplica, &cluster.name, "its state is not known yet");
                 continue;
             };
             let check = ShardCheck {
@@ -248,7 +248,7 @@ impl DrainCheck<'_> {
             let elsewhere = successors.ineligible.iter().filter(|(address, _)| stays(address));
             let against: Vec<String> = elsewhere.map(|(address, why)| format!("{address} {why}")).collect();
             let why = match against.as_slice() {
-                _ if !moves => "its primary is not seen up".to_owned(),
+                _ if !moves => "its primary is not known to be up".to_owned(),
                 [] => "has no replica elsewhere".to_owned(),
                 against => against.join("; "),
             };
@@ -260,7 +260,7 @@ impl DrainCheck<'_> {
             }
             let info = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
             if let Some(info) = info.filter(|info| !info.release.supports_write_pause()) {
-                let why = format!("{primary} runs {}, which cannot hold writes back", info.release);
+                let why = format!("{primary} runs {}, which cannot pause writes", info.release);
                 self.note(DrainBlockerKind::OldRedis, &group.name, why);
             }
         }
@@ -283,7 +283,7 @@ impl DrainCheck<'_> {
         if self.takes_away(group, group.primary) {
             let pinned = seen.pinned_proxies(group.primary).into_iter();
             for (proxy, server) in pinned.filter(|(proxy, _)| is_awaited(proxy)) {
-                let why = format!("its server {server} tracks no group, and stays with {}", group.primary);
+                let why = format!("its server {server} does not track a group and would keep using {}", group.primary);
                 self.note(DrainBlockerKind::UntrackedServer, proxy, why);
             }
         }
@@ -316,7 +316,7 @@ impl DrainCheck<'_> {
         };
         self.plan.backlog_ms = Some(self.plan.backlog_ms.map_or(lasts_ms, |least| least.min(lasts_ms)));
         if lasts_ms < REBOOT_MS {
-            let why = format!("the backlog of {next} lasts {}", format_duration(lasts_ms));
+            let why = format!("the backlog of {next} covers only {}", format_duration(lasts_ms));
             self.note(DrainBlockerKind::FullCopies, &group.name, why);
         }
     }
@@ -331,7 +331,7 @@ impl DrainCheck<'_> {
         // It accepts writes with as many replicas as it has now.
         let is_kept = next == group.primary && good.parse::<u64>().is_ok_and(|good| good < copies);
         if !is_kept {
-            let why = format!("{next} has a min-replicas-to-write that cannot be read");
+            let why = format!("cannot read min-replicas-to-write of {next}");
             self.note(DrainBlockerKind::UnreadSettings, &group.name, why);
         }
     }
@@ -371,11 +371,11 @@ impl DrainCheck<'_> {
         let why = match self.settings.get(&address) {
             None => "its settings cannot be read",
             Some(settings) if settings.appends => {
-                "has an append-only file, which does not keep the replication position"
+                "uses an append-only file, which does not preserve the replication offset"
             }
-            Some(settings) if !settings.saves => "has no snapshots, which keep the replication position",
+            Some(settings) if !settings.saves => "saves no snapshots, which would preserve the replication offset",
             Some(_) if info_field(text, "config_file") == Some("") => {
-                "has no configuration file, and forgets its primary"
+                "has no configuration file, so it forgets its primary on restart"
             }
             Some(_) => return,
         };

@@ -156,20 +156,20 @@ impl PlannedRow for DrainRow {
     fn line(&self, wall: Timestamp) -> String {
         let (host, left) = (&self.host, self.left);
         let text = match self.phase {
-            DrainPhase::Moving if left == 0 => format!("{host} has no primary left, and is checked"),
+            DrainPhase::Moving if left == 0 => format!("{host} has no primaries left and is being checked"),
             DrainPhase::Moving => {
                 let all = count(self.primaries.max(left), "primary");
-                format!("{host} is drained: {left} of {all} left to move")
+                format!("{host} is being drained: {left} of {all} left to move")
             }
-            DrainPhase::Ready => format!("{host} may be rebooted"),
+            DrainPhase::Ready => format!("{host} is ready to be rebooted"),
             DrainPhase::Returning if self.down => {
                 let left = count(left, "primary");
                 format!(
-                    "{host} is down: {left} left to return; to leave them where they are: cfgserver undrain {host} --forget"
+                    "{host} is down: {left} left to move back; to leave them where they are: cfgserver undrain {host} --forget"
                 )
             }
-            DrainPhase::Returning if left == 0 => format!("{host} has no primary left to return, and is checked"),
-            DrainPhase::Returning => format!("{host} gets its primaries back: {left} left to return"),
+            DrainPhase::Returning if left == 0 => format!("{host} has no primaries left to move back and is being checked"),
+            DrainPhase::Returning => format!("{host} is getting its primaries back: {left} left to move"),
         };
         let end = match self.phase {
             DrainPhase::Returning => String::new(),
@@ -310,7 +310,7 @@ impl PlannedStatus {
 fn waiting_lines((waits, waits_ms): (&[String], DurationMs)) -> impl Iterator<Item = String> {
     let mark = match waits_ms >= STUCK_AFTER_MS {
         true => format!("HELD {}", format_duration(waits_ms)),
-        false => "waits".to_owned(),
+        false => "waiting".to_owned(),
     };
     waits.iter().map(move |why| format!("  {mark}: {why}"))
 }

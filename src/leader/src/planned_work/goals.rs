@@ -45,12 +45,12 @@ pub(super) fn check_group(look: GroupView<'_>, foreign: Option<Address>) -> Resu
         return Err(why.to_string());
     }
     if PlacementGoal::highest_priority(state, group).is_some_and(|wish| !matches!(wish, PlacementGoal::Spread(_))) {
-        return Err("other planned work moves its primary".to_owned());
+        return Err("another maintenance operation is moving its primary".to_owned());
     }
     let primary = look.seen.get(&group.primary);
     let info = primary.and_then(|sighting| sighting.last_info.as_ref());
     if info.is_some_and(|info| !info.release.supports_write_pause()) {
-        return Err("Redis before 6.2 cannot hold writes back".to_owned());
+        return Err("Redis before 6.2 cannot pause writes".to_owned());
     }
     Ok(())
 }

@@ -148,7 +148,7 @@ pub(super) fn join_progress(group: &Group, joining: &JoiningInstance, info: &Ins
             // It was stopped as a replica of nothing, and came back as one with what it had.
             None if joining.copies && info.is_detached() => JoinProgress::Restarted(info.run_id.clone()),
             None if info.keys > 0 => JoinProgress::Ineligible(format!(
-                "is another process than the one that was checked, and {}",
+                "is not the process that was checked, and {}",
                 holds()
             )),
             _ => JoinProgress::Restarted(info.run_id.clone()),

@@ -96,7 +96,7 @@ impl<'a> GroupView<'a> {
         let users = self.logins?.lacking_logins(self.group).remove(&address)?;
         let users = users.join(", ");
         Some(format!(
-            "lacks users of the primary, or knows them by other passwords: {users}"
+            "lacks users of the primary, or has different passwords for them: {users}"
         ))
     }
 
@@ -159,7 +159,7 @@ impl<'a> GroupView<'a> {
     pub(super) fn left_behind(self, address: Address) -> Option<String> {
         let (other, _) = stranded_replica(self.group, self.seen, address, |other| !self.state.is_drained(other.ip))?;
         Some(format!(
-            "{other} runs an older release than {address}, and could not follow it: upgrade {other} first"
+            "{other} runs an older version than {address} and could not replicate from it: upgrade {other} first"
         ))
     }
 
@@ -198,7 +198,7 @@ impl<'a> GroupView<'a> {
         let behind = self
             .group
             .replication_lag_bytes(address, |address| self.seen.get(&address)?.last_info.as_deref())?;
-        (behind > LAG_BYTES_MAX).then(|| format!("is {} MiB behind", behind >> 20))
+        (behind > LAG_BYTES_MAX).then(|| format!("lags by {} MiB", behind >> 20))
     }
 }
 
@@ -270,9 +270,9 @@ fn fault(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) ->
         let recorded = group.primary_member().and_then(|member| member.run_id.as_ref());
         (recorded != Some(&info.run_id)).then_some("was restarted")
     } else if info.role != Role::Replica || !follows_group(group, info) {
-        Some("does not follow the primary yet")
+        Some("does not replicate from the primary yet")
     } else if info.sync_in_progress {
-        Some("copies the data of the primary")
+        Some("is syncing from the primary")
     } else if !group.is_linked(info, |address| seen.get(&address)?.last_info.as_deref()) {
         Some("its link to the primary is down")
     } else {

@@ -67,7 +67,7 @@ impl PlacementGoal {
             }
             Self::Return(to) | Self::Spread(to) => match look.blocker(to) {
                 Some(why) => return Err(format!("{to} {why}")),
-                None if !may_lead(state, group, to) => return Err(format!("{to} is to have no primary now")),
+                None if !may_lead(state, group, to) => return Err(format!("{to} must not become a primary right now")),
                 None => Some(to),
             },
         };

@@ -142,8 +142,8 @@ impl DrainPlan {
         let is = |noun| count(number, noun);
         let why = match kind {
             DrainBlockerKind::PlannedWork => "planned work is off or paused.".to_owned(),
-            DrainBlockerKind::UnknownHost => "the cluster does not know it.".to_owned(),
-            DrainBlockerKind::Majority => "the nodes of cfgserver would lose their majority.".to_owned(),
+            DrainBlockerKind::UnknownHost => "unknown host.".to_owned(),
+            DrainBlockerKind::Majority => "the cfgserver nodes would lose their majority.".to_owned(),
             DrainBlockerKind::ShardMajority => format!("{} would have no majority.", is("Redis Cluster")),
             DrainBlockerKind::NoReplica if self.primaries >= number => {
                 let verb = if number == 1 { "has" } else { "have" };
@@ -151,17 +151,17 @@ impl DrainPlan {
                 format!("{number} of its {all} {verb} no replica that can take over.")
             }
             DrainBlockerKind::NoReplica => format!("{} would have no primary.", is("group")),
-            DrainBlockerKind::LeftAlone => format!("planned work leaves {} alone.", is("group")),
+            DrainBlockerKind::LeftAlone => format!("{} cannot be changed by maintenance operations.", is("group")),
             DrainBlockerKind::MinReplicas | DrainBlockerKind::FailedSnapshot => {
                 format!("{} would refuse writes.", is("group"))
             }
             DrainBlockerKind::MissingUsers => format!("{} would refuse clients.", is("group")),
             DrainBlockerKind::UnreadSettings => format!("{} could refuse writes.", is("group")),
-            DrainBlockerKind::SilentProxy => format!("{} would not follow.", is("proxy")),
-            DrainBlockerKind::UntrackedServer => format!("{} of proxies would not follow.", is("server")),
-            DrainBlockerKind::NoReadReplica => format!("reads of {} would fail.", is("group")),
+            DrainBlockerKind::SilentProxy => format!("{} would not pick up the change.", is("proxy")),
+            DrainBlockerKind::UntrackedServer => format!("{} in proxy configurations would not pick up the change.", is("server")),
+            DrainBlockerKind::NoReadReplica => format!("reads from {} would fail.", is("group")),
             DrainBlockerKind::OldRedis => format!("{} could lose acknowledged writes.", is("group")),
-            DrainBlockerKind::FullCopies => format!("{} would need a full copy after a reboot.", is("instance")),
+            DrainBlockerKind::FullCopies => format!("{} would need a full resync after a reboot.", is("instance")),
         };
         format!("{hosts} cannot be drained: {why}")
     }
@@ -171,38 +171,38 @@ impl DrainPlan {
             DrainBlockerKind::PlannedWork => "To let it go on: cfgserver changes resume",
             DrainBlockerKind::UnknownHost | DrainBlockerKind::ShardMajority => return None,
             DrainBlockerKind::Majority => {
-                "Without a majority nothing fails over anywhere. Wait until the other host is back, or add a node elsewhere \
-                 first (CFG NODE ADD)."
+                "Without a majority, no group can fail over. Wait until the other host is back, or add a node elsewhere first \
+                 (CFG NODE ADD)."
             }
             DrainBlockerKind::NoReplica | DrainBlockerKind::LeftAlone if self.moves == 0 => return None,
             DrainBlockerKind::NoReplica | DrainBlockerKind::LeftAlone => {
                 let others = count(self.moves, "primary");
                 return Some(format!(
-                    "{others} can move: --partly. The host must not be rebooted then."
+                    "To move only the {others} that can be moved: --partly. The host must not be rebooted in that case."
                 ));
             }
-            DrainBlockerKind::MinReplicas => "Lower min-replicas-to-write of these instances first.",
+            DrainBlockerKind::MinReplicas => "Lower min-replicas-to-write on these instances first.",
             DrainBlockerKind::FailedSnapshot => {
-                "Give their disks some space, then BGSAVE on these instances. Or: CONFIG SET stop-writes-on-bgsave-error no"
+                "Free some disk space, then run BGSAVE on these instances. Or: CONFIG SET stop-writes-on-bgsave-error no"
             }
             DrainBlockerKind::MissingUsers => {
                 "Redis replicates neither users nor requirepass: set both on all instances (ACL SETUSER, CONFIG SET), or delete users that \
                  are not needed."
             }
             DrainBlockerKind::UnreadSettings => {
-                "Allow +config|get to the user of the nodes on these instances, or set min-replicas-to-write to 0 there."
+                "Grant +config|get to cfgserver's user on these instances, or set min-replicas-to-write to 0 there."
             }
             DrainBlockerKind::SilentProxy => {
-                "Start its agent. If the proxy is gone: cfgserver forget-proxy ADDRESS. To drain all the same: --ignore-proxy ADDRESS"
+                "Start its agent. If the proxy no longer exists: cfgserver forget-proxy ADDRESS. To drain anyway: --ignore-proxy ADDRESS"
             }
             DrainBlockerKind::UntrackedServer => {
-                "Name its group in [groups] of agent.toml. To drain all the same: --ignore-proxy ADDRESS"
+                "Add its group to [groups] in agent.toml. To drain anyway: --ignore-proxy ADDRESS"
             }
             DrainBlockerKind::NoReadReplica => {
-                "Add a replica, or give the read pool or-primary = true in agent.toml. To drain all the same: --ignore-proxy ADDRESS"
+                "Add a replica, or set or-primary = true for the read pool in agent.toml. To drain anyway: --ignore-proxy ADDRESS"
             }
-            DrainBlockerKind::OldRedis => "If the last writes may be lost: --allow-write-loss",
-            DrainBlockerKind::FullCopies => "If they may copy all their data: --full-copies",
+            DrainBlockerKind::OldRedis => "If losing the last writes is acceptable: --allow-write-loss",
+            DrainBlockerKind::FullCopies => "If a full resync is acceptable: --full-copies",
         };
         Some(text.to_owned())
     }
@@ -233,22 +233,22 @@ impl DrainPlan {
         }
         match self.one_copy {
             0 => {}
-            1 => lines.push("  1 group has one copy until the host is back".to_owned()),
+            1 => lines.push("  1 group has no healthy replica until the host is back".to_owned()),
             some => lines.push(format!(
-                "  {} one copy until the host is back",
+                "  {} no healthy replica until the host is back",
                 count_have(some, "group")
             )),
         }
         if self.one_copy_shards > 0 {
             lines.push(format!(
-                "  {} one copy until the host is back",
+                "  {} no healthy replica until the host is back",
                 count_have(self.one_copy_shards, "shard")
             ));
         }
         if let Some(ms) = self.backlog_ms {
             let size = format_large_size(self.data_bytes).map_or_else(String::new, |size| format!(" ({size})"));
             lines.push(format!(
-                "  the backlogs last about {}; if it takes longer, {instances} copy all their data{size}",
+                "  the backlogs cover about {}; a longer downtime means a full resync of {instances}{size}",
                 format_duration(ms)
             ));
         }
@@ -259,20 +259,20 @@ impl DrainPlan {
 pub(super) fn in_redis_clusters(moves: u64) -> String {
     match moves {
         0 => String::new(),
-        some => format!("; {some} of them in Redis Clusters, in each one after the other"),
+        some => format!("; {some} of them in Redis Clusters, one at a time in each"),
     }
 }
 
 /// Formats a count such as `2 proxies follow`.
 pub(super) fn proxies_follow(proxies: u64) -> String {
-    count_with_verb(proxies, "proxy", ["follows", "follow"])
+    count_with_verb(proxies, "proxy", ["is updated", "are updated"])
 }
 
 /// Formats a sentence suffix that says how many proxies restart, making their clients reconnect.
 pub(super) fn by_restarts(restarts: u64) -> String {
     match restarts {
         0 => String::new(),
-        1 => ", one by a restart: its clients connect again".to_owned(),
-        some => format!(", {some} by restarts: their clients connect again"),
+        1 => ", one with a restart: its clients reconnect".to_owned(),
+        some => format!(", {some} with a restart: their clients reconnect"),
     }
 }

@@ -28,7 +28,7 @@ fn turning_to(state: &State, region: &str, is_meant: impl Fn(&PoolName, &JoinedP
 fn deciding_line(joined: &BTreeSet<PoolName>, region: &str) -> Option<String> {
     let names = Vec::from_iter(joined.iter().map(PoolName::as_str)).join(", ");
     (!joined.is_empty())
-        .then(|| format!("joined {names}: {region} decides from now on; no write waits, and no proxy restarts"))
+        .then(|| format!("joined {names}: {region} becomes the authoritative region; no writes are paused and no proxies restart"))
 }
 
 #[cfg(test)]

@@ -34,9 +34,9 @@ impl InstanceSettings {
             .missing_from(wanted)
             .filter(|user| !is_open || *user != InstanceUsers::DEFAULT_USER);
         let users = users.collect::<Vec<_>>().join(", ");
-        let open = is_open.then(|| "lets everybody in, and the primary asks for a login".to_owned());
+        let open = is_open.then(|| "requires no authentication, but the primary does".to_owned());
         let lacks = (!users.is_empty())
-            .then(|| format!("lacks users of the primary, or knows them by other passwords: {users}"));
+            .then(|| format!("lacks users of the primary, or has different passwords for them: {users}"));
         let faults: Vec<String> = open.into_iter().chain(lacks).collect();
         (!faults.is_empty()).then(|| faults.join("; "))
     }
@@ -46,7 +46,7 @@ impl InstanceSettings {
     pub(super) fn promotion_blockers(&self, primary: Option<&Self>, copies: u64) -> Vec<(DrainBlockerKind, String)> {
         let (wanted, left) = (self.min_replicas_to_write, copies.saturating_sub(1));
         let too_few =
-            (wanted >= copies).then(|| format!("has min-replicas-to-write {wanted}, and {left} would be left"));
+            (wanted >= copies).then(|| format!("has min-replicas-to-write {wanted}, but only {left} would be left"));
         let too_few = too_few.map(|why| (DrainBlockerKind::MinReplicas, why));
         let users = primary.and_then(|primary| self.lacks_users(primary));
         too_few

@@ -93,7 +93,7 @@ impl ShardCheck<'_> {
             .filter(|(_, node, _)| !self.is_away(node))
             .collect();
         let next = match elsewhere.first() {
-            _ if !primary.is_up() => Err("its primary is not seen up".to_owned()),
+            _ if !primary.is_up() => Err("its primary is not known to be up".to_owned()),
             _ if !moves => Ok(primary),
             Some((_, next, None)) => Ok(*next),
             Some(_) => Err(describe_blockers(&elsewhere)),
@@ -175,7 +175,7 @@ impl ClusterRow {
         targets.extend(cluster.work.moving.iter().map(|moving| (moving.shard, &moving.to)));
         let mut work = Vec::from_iter(match targets.first_key_value() {
             Some((shard, to)) if targets.len() == 1 => {
-                Some(format!("the primary of shard {shard} moves to {}", place(to)))
+                Some(format!("moving the primary of shard {shard} to {}", place(to)))
             }
             Some(_) => Some(format!("{} left to move", count(targets.len() as u64, "primary"))),
             None => None,
@@ -183,7 +183,7 @@ impl ClusterRow {
         let replacing = cluster.work.replacing.iter();
         work.extend(replacing.map(|one| {
             format!(
-                "{} replaces {} in shard {}",
+                "{} is replacing {} in shard {}",
                 one.spare_address, one.old_address, one.shard
             )
         }));
@@ -192,7 +192,7 @@ impl ClusterRow {
                 .work
                 .recovery
                 .iter()
-                .map(|_| "a takeover is under way".to_owned()),
+                .map(|_| "a takeover is in progress".to_owned()),
         );
         work.extend(cluster.work.slots.iter().map(|slots| {
             // In steps of ten percent: a terminal prints each change of this line.
@@ -201,17 +201,17 @@ impl ClusterRow {
                 slots.moved.count() + slots.remaining_slots().count(),
             );
             match (&slots.ends, moved * 10 / all.max(1) * 10) {
-                (Some(_), _) => format!("the {} ends, and closes its slots", slots.goal),
+                (Some(_), _) => format!("the {} is ending: its open slots are being closed", slots.goal),
                 (None, percent) if moved < all => {
-                    format!("{}: {percent} % of {} have moved", slots.goal, count(all, "slot"))
+                    format!("{}: {percent} % of {} migrated", slots.goal, count(all, "slot"))
                 }
-                (None, _) => format!("the {} is under way", slots.goal),
+                (None, _) => format!("the {} is in progress", slots.goal),
             }
         }));
         // The last step of a replacement is not on record: it is left while a node lists the old one.
         let mut views = picture.into_iter().flat_map(RedisClusterSnapshot::reachable_nodes);
         let is_listed = views.any(|(_, answers)| answers.view.others.keys().any(|id| cluster.work.is_retired(id)));
-        work.extend(is_listed.then(|| "the nodes forget one that was replaced".to_owned()));
+        work.extend(is_listed.then(|| "waiting for the nodes to forget a replaced node".to_owned()));
         (!work.is_empty()).then(|| Self {
             name: cluster.name.to_string(),
             work,

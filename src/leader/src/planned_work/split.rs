@@ -77,17 +77,17 @@ impl PlannedRow for SplitRow {
     fn line(&self, _wall: Timestamp) -> String {
         let (from, group) = (&self.from, &self.group);
         match self.phase {
-            SplitPhase::Copying => format!("{group} copies {from}, and takes its keys along"),
-            SplitPhase::Following => format!("{group} has its keys; proxies follow"),
+            SplitPhase::Copying => format!("{group} is syncing from {from} to take over its share of the keys"),
+            SplitPhase::Following => format!("{group} has its keys; waiting for the proxies to pick up the change"),
             SplitPhase::Cleaning => {
                 let (seen, deleted) = (count(self.keys_seen, "key"), self.keys_deleted);
-                format!("{from} and {group} delete the keys of each other: {deleted} of {seen} so far")
+                format!("{from} and {group} are deleting each other's keys: {deleted} of {seen} so far")
             }
             SplitPhase::Unsure => {
                 let keys = count(self.keys_unsure, "key");
                 format!(
-                    "{from} and {group} both keep {keys} with bytes beyond ASCII: not all proxies of {} say where they send them. Update \
-                     their agents",
+                    "{from} and {group} both keep {keys} with non-ASCII bytes: not all proxies of {} report where they route them. \
+                     Upgrade their agents",
                     self.pool
                 )
             }

@@ -431,12 +431,12 @@ fn health(look: &RolloutView<'_>, group: &RolloutTarget, address: Address, since
         return RolloutHealth::Unknown;
     };
     if health.is_down {
-        return RolloutHealth::Unhealthy("does not answer any more");
+        return RolloutHealth::Unhealthy("stopped responding");
     }
     match health.info.filter(|(_, at)| *at >= since) {
         None => RolloutHealth::Unknown,
         Some((info, _)) if info.role == Role::Replica && !info.primary_link_up => {
-            RolloutHealth::Unhealthy("does not replicate any more")
+            RolloutHealth::Unhealthy("stopped replicating")
         }
         Some(_) => RolloutHealth::Healthy,
     }

@@ -51,7 +51,7 @@ impl ObservedSettings {
             match reply {
                 Ok(found) => values.insert(setting.name, found.into_iter().next().map(|(_, value)| value)),
                 Err(text) if text.starts_with("NOPERM") => {
-                    let text = format!("{text} (allow the user of the nodes {PERMISSIONS})");
+                    let text = format!("{text} (grant {PERMISSIONS} to cfgserver's user)");
                     return Self::Refuses(text.into());
                 }
                 Err(text) if text.starts_with("ERR unknown") => return Self::Refuses(text.into()),

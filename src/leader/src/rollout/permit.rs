@@ -30,9 +30,9 @@ pub fn permit_for_group(group: &Group, foreign: Option<Address>, wall: Timestamp
     }
     RolloutPermit::Refused(match group_wait_reason(group, foreign, wall) {
         None => return RolloutPermit::Granted,
-        Some(WaitReason::LeftAlone(UnmanagedReason::Observed)) => "mode observe".to_owned(),
-        Some(WaitReason::LeftAlone(UnmanagedReason::FailoverOff(_))) => "its failover is switched off".to_owned(),
-        Some(WaitReason::ForeignSentinel(sentinel)) => format!("a Sentinel at {sentinel} watches it too"),
+        Some(WaitReason::LeftAlone(UnmanagedReason::Observed)) => "observe mode".to_owned(),
+        Some(WaitReason::LeftAlone(UnmanagedReason::FailoverOff(_))) => "its failover is disabled".to_owned(),
+        Some(WaitReason::ForeignSentinel(sentinel)) => format!("a foreign Sentinel at {sentinel} also monitors it"),
         Some(WaitReason::Outage) => "its primary is down".to_owned(),
         Some(other) => other.to_string(),
     })

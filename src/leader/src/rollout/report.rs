@@ -89,7 +89,7 @@ impl SettingsReport {
                 report.instances += 1;
                 let place = format!("{address} ({name})");
                 let reason = match look.observed.get(address) {
-                    None => Some("was not asked yet".to_owned()),
+                    None => Some("has not been queried yet".to_owned()),
                     Some(ObservedSettings::Unreachable(error)) => Some(error.predicate()),
                     Some(ObservedSettings::Refuses(error)) => Some(format!("refuses CONFIG: {error}")),
                     Some(seen) => {
@@ -98,7 +98,7 @@ impl SettingsReport {
                         for one in &differences {
                             let shown = |value: &str| one.setting.kind.display_value(value);
                             let example =
-                                format!("{place} has {}, wanted is {}", shown(&one.current), shown(&one.desired));
+                                format!("{place} has {} instead of {}", shown(&one.current), shown(&one.desired));
                             count(settings.entry(one.setting.name).or_default(), example);
                         }
                         match &permit {

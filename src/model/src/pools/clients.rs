@@ -47,7 +47,7 @@ named_enum! {
 pub enum ClientRangeError {
     #[error("'{0}' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"")]
     Form(String),
-    #[error("'{0}' is IPv6, and BDRP only knows clients by IPv4 addresses")]
+    #[error("'{0}' is IPv6, but BDRP only supports IPv4 client addresses")]
     Ipv6(String),
     /// The address has host bits set.
     #[error(transparent)]
@@ -57,14 +57,14 @@ pub enum ClientRangeError {
 /// Why BDRP could not enforce an allowlist correctly.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AllowlistError {
-    #[error("{inner} is a part of {outer}, which has other rights: an address has one of r, w and rw")]
+    #[error("{inner} is part of {outer}, which has different permissions: an address can have only one of r, w and rw")]
     Overlap { outer: ClientRange, inner: ClientRange },
     #[error(
-        "with {largest} these are {total} addresses, and BDRP takes {}: the largest range that fits is a /{}, with {}",
+        "with {largest} the list has {total} addresses, but BDRP allows {}: the largest range that fits is a /{}, with {}",
         PoolAllowlist::ADDRESSES_MAX, ClientRange::LARGEST.prefix, ClientRange::LARGEST.size()
     )]
     TooMany { total: u64, largest: ClientRange },
-    #[error("{} are too far apart: BDRP finds all clients only if they are within half of the address space", listed(.0))]
+    #[error("{} are too far apart: BDRP only matches all clients if they are within half of the address space", listed(.0))]
     FarApart(Vec<ClientRange>),
 }
 
@@ -284,7 +284,7 @@ mod tests {
             ),
             (
                 "fd00::/8",
-                "'fd00::/8' is IPv6, and BDRP only knows clients by IPv4 addresses",
+                "'fd00::/8' is IPv6, but BDRP only supports IPv4 client addresses",
             ),
         ] {
             assert_eq!(shown(text).unwrap_err().to_string(), fault);
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(words, expected);
         refused(
             &[("10.1.0.0/24", "rw"), ("10.1.0.0/25", "rw"), ("10.1.0.255", "r")],
-            "10.1.0.255 is a part of 10.1.0.0/24, which has other rights: an address has one of r, w and rw",
+            "10.1.0.255 is part of 10.1.0.0/24, which has different permissions: an address can have only one of r, w and rw",
         );
     }
 
@@ -333,11 +333,11 @@ mod tests {
         assert_eq!((most.check(), most.addresses().len()), (Ok(()), 10_000));
         refused(
             &[("10.0.0.0/8", "r"), ("10.0.0.1", "r")],
-            "with 10.0.0.0/8 these are 16777216 addresses, and BDRP takes 10000: the largest range that fits is a /19, with 8192",
+            "with 10.0.0.0/8 the list has 16777216 addresses, but BDRP allows 10000: the largest range that fits is a /19, with 8192",
         );
         refused(
             &[("10.0.0.0/19", "r"), ("10.1.0.0/20", "rw")],
-            "with 10.0.0.0/19 these are 12288 addresses, and BDRP takes 10000: the largest range that fits is a /19, with 8192",
+            "with 10.0.0.0/19 the list has 12288 addresses, but BDRP allows 10000: the largest range that fits is a /19, with 8192",
         );
         assert!(clients(&[("0.0.0.0/0", "r")]).check().is_err());
     }

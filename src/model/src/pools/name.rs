@@ -14,7 +14,7 @@ use crate::{GroupName, GroupNameError};
 pub struct PoolName(GroupName);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the name of a pool is 1 to 255 bytes of printable ASCII without space and comma")]
+#[error("a pool name must be 1 to 255 bytes of printable ASCII without spaces or commas")]
 pub struct PoolNameError;
 
 impl From<GroupNameError> for PoolNameError {
@@ -59,7 +59,7 @@ pub struct ServerName(Arc<str>);
 text_type!(ServerName, ServerNameError);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the name of a server is 1 to 260 bytes without white space")]
+#[error("a server name must be 1 to 260 bytes without whitespace")]
 pub struct ServerNameError;
 
 impl ServerName {

@@ -223,20 +223,20 @@ impl Default for ReadRules {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PoolConfigError {
-    #[error("a pool needs a server: add one, or leave the pool out")]
+    #[error("a pool needs at least one server: add one, or remove the pool")]
     NoServers,
-    #[error("server '{0}' is there twice: give the second one a name of its own")]
+    #[error("server '{0}' is listed twice: give the second one a different name")]
     SameName(ServerName),
-    #[error("server '{0}' has the weight 0: write 1 or more, or leave the server out")]
+    #[error("server '{0}' has weight 0: use 1 or more, or remove the server")]
     NoWeight(ServerName),
-    #[error("server '{0}' is part of '{1}', and the pool has no such server with keys of its own")]
+    #[error("server '{0}' is part of '{1}', but the pool has no such server with keys of its own")]
     NoWhole(ServerName, ServerName),
-    #[error("server '{0}' is part of another one, which only ketama needs: leave part-of out")]
+    #[error("server '{0}' is part of another server, which only ketama needs: remove part-of")]
     NeedsNoParts(ServerName),
-    #[error("server '{0}' is part of another one, and all parts have the same share: leave its weight out")]
+    #[error("server '{0}' is part of another server, and all parts have the same share: remove its weight")]
     WeighedPart(ServerName),
     /// The sum of the weights would overflow in the proxies.
-    #[error("the weights add up to more than {}: write smaller ones", i32::MAX)]
+    #[error("the weights add up to more than {}: use smaller ones", i32::MAX)]
     TooHeavy,
     #[error("clients: {0}")]
     Clients(#[from] AllowlistError),

@@ -62,24 +62,24 @@ const ONLY_AT_START: &[&str] = &[
 const OTHERS: &[(&str, &str)] = &[
     (
         "appendonly",
-        "an instance that restarts before its first append-only file is complete starts empty. Set it on one instance after \
-         the other with redis-cli, and send CONFIG REWRITE when INFO shows aof_rewrite_in_progress:0",
+        "an instance that restarts before its first append-only file is complete starts empty. Set it on one instance at a time with \
+         redis-cli, and send CONFIG REWRITE when INFO shows aof_rewrite_in_progress:0",
     ),
     (
         "cluster-replica-no-failover",
-        "with one value for all, no replica would take over. Set it on the instance, in redis.conf",
+        "with the same value everywhere, no replica would take over. Set it on the instance, in redis.conf",
     ),
     (
         "masteruser",
-        "it belongs to the password. Change both as the manual's page on security says",
+        "it must change together with the password. See the security section of the manual",
     ),
     (
         "replica-priority",
-        "with one value for all, no replica is preferred, and with 0 none is promoted. Set it on the instance, in redis.conf",
+        "with the same value everywhere, no replica is preferred, and with 0 none is promoted. Set it on the instance, in redis.conf",
     ),
     (
         "replica-read-only",
-        "what clients write to a replica is lost. Set it on the instance, in redis.conf",
+        "writes to a replica are lost. Set it on the instance, in redis.conf",
     ),
 ];
 
@@ -92,17 +92,17 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
     }
     if matches!(name, "masterauth" | "requirepass") {
         return Some(
-            "a password is changed on the instances and in the groups together, as the manual's page on security says",
+            "a password must be changed on the instances and in the groups together. See the security section of the manual",
         );
     }
     if is_per_instance(name) {
-        return Some("it belongs to one instance. Set it there, in redis.conf");
+        return Some("it is specific to one instance. Set it there, in redis.conf");
     }
     if ONLY_AT_START.contains(&name) {
         return Some("Redis reads it only when it starts. Set it in redis.conf");
     }
     if name.starts_with("tls-") {
-        return Some("it goes with the files of a host. Set it in redis.conf");
+        return Some("it depends on the files of each host. Set it in redis.conf");
     }
     let modern = name.replacen("slave-", "replica-", 1);
     let found = OTHERS.iter().find(|(other, _)| *other == modern);

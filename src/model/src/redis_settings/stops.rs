@@ -63,18 +63,18 @@ impl SettingDisruption {
     /// Returns the text that follows the verb: what is affected, and the cause.
     pub fn description(self) -> String {
         let text = match self {
-            Self::TooFewReplicas => "all writes: fewer replicas are in sync than min-replicas-to-write",
-            Self::Full => "writes: more than maxmemory is used, and no key may be deleted",
+            Self::TooFewReplicas => "all writes: fewer replicas are in sync than min-replicas-to-write requires",
+            Self::Full => "writes: memory use exceeds maxmemory, and no key can be evicted",
             Self::FailedSave => "writes until a save succeeds: the last one failed (stop-writes-on-bgsave-error)",
-            Self::Clients => "new clients, and the nodes too: there are as many connections as maxclients",
-            Self::StaleReads => "reads from replicas: these have no link to their primary (replica-serve-stale-data)",
-            Self::LargeClients => "connections of clients: their requests or replies exceed a limit of buffers",
-            Self::ReplicaBuffer => "replication links: client-output-buffer-limit is too small for a copy",
+            Self::Clients => "new clients, including cfgserver: maxclients has been reached",
+            Self::StaleReads => "reads from replicas: their link to the primary is down (replica-serve-stale-data)",
+            Self::LargeClients => "client connections: their requests or replies exceed a buffer limit",
+            Self::ReplicaBuffer => "replication links: client-output-buffer-limit is too small for a full resync",
             Self::ReplicaTimeout => {
-                "replication links again and again: repl-timeout must be longer than repl-ping-replica-period"
+                "replication links repeatedly: repl-timeout must be longer than repl-ping-replica-period"
             }
             Self::IdleClients(seconds) => {
-                return format!("connections of clients that are idle for {seconds} s (timeout)");
+                return format!("client connections that are idle for {seconds} s (timeout)");
             }
             Self::WritesAfterFailover => {
                 "all writes after a failover, until another replica is in sync (min-replicas-to-write)"

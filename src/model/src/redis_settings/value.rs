@@ -43,7 +43,7 @@ impl RedisValueKind {
     /// Validates a value and returns the canonical form in which it is compared and sent.
     pub(crate) fn normal(self, value: &str) -> Result<String, String> {
         let value = value.trim();
-        let wrong = || format!("'{value}' is not valid: {self}");
+        let wrong = || format!("'{value}' is not valid: expected {self}");
         match self {
             Self::Switch => match value.to_ascii_lowercase().as_str() {
                 "yes" | "true" => Ok("yes".to_owned()),
@@ -60,7 +60,7 @@ impl RedisValueKind {
             }
             Self::Memory => match bytes(value).ok_or_else(wrong)? {
                 bytes @ 1..MEMORY_MIN => Err(format!(
-                    "{bytes} bytes would delete all keys; did you mean {value}gb?",
+                    "{bytes} bytes would evict all keys; did you mean {value}gb?",
                     value = value.trim_end_matches(|letter: char| !letter.is_ascii_digit())
                 )),
                 bytes => Ok(bytes.to_string()),
@@ -141,7 +141,7 @@ impl fmt::Display for RedisValueKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Switch => f.write_str("yes or no"),
-            Self::Number { min, max } if *max >= i64::from(i32::MAX) => write!(f, "a number from {min}"),
+            Self::Number { min, max } if *max >= i64::from(i32::MAX) => write!(f, "a number of at least {min}"),
             Self::Number { min, max } => write!(f, "a number from {min} to {max}"),
             Self::Size { min: 0 | 1 } => f.write_str("a size such as 64mb"),
             Self::Size { min } => write!(

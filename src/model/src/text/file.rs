@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 /// A character that is not encoded in UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a character is not in UTF-8: save the file as UTF-8")]
+#[error("invalid UTF-8 character: save the file as UTF-8")]
 pub struct NotUtf8 {
     /// The line number, starting at 1.
     pub line: usize,
@@ -86,7 +86,7 @@ fn is_comment(begin: &[u8]) -> bool {
 /// character, a code fence, or a placeholder. The message never contains a value from the line.
 pub fn diagnose_line(line: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
-        return Some("the line is a code fence of Markdown: delete it".to_owned());
+        return Some("the line is a Markdown code fence: delete it".to_owned());
     }
     let found = line.chars().find_map(|letter| {
         let what = match letter {
@@ -106,11 +106,11 @@ pub fn diagnose_line(line: &str) -> Option<String> {
             _ => return None,
         };
         Some(format!(
-            "the line has {what}, U+{:04X}: type it again",
+            "the line contains {what}, U+{:04X}: retype it",
             u32::from(letter)
         ))
     });
-    let unfilled = || "the line has a placeholder that nothing has filled in: put the value there".to_owned();
+    let unfilled = || "the line contains an unexpanded placeholder: replace it with the value".to_owned();
     found.or_else(|| has_placeholder(line).then(unfilled))
 }
 
@@ -189,10 +189,10 @@ mod tests {
                 "a typographic dash instead of a plain one, U+2013",
             ),
             ("\u{1b}[32mport 1", "an invisible character, U+001B"),
-            ("```toml", "a code fence"),
-            ("port ${PORT}", "a placeholder"),
-            ("port {{ port }}", "a placeholder"),
-            ("port <%= port %>", "a placeholder"),
+            ("```toml", "a Markdown code fence"),
+            ("port ${PORT}", "an unexpanded placeholder"),
+            ("port {{ port }}", "an unexpanded placeholder"),
+            ("port <%= port %>", "an unexpanded placeholder"),
         ] {
             let found = diagnose_line(line).unwrap();
             assert!(found.contains(part), "{found}");

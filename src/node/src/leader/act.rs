@@ -142,9 +142,9 @@ impl Leader {
             match error {
                 Some(error) => tracing::warn!(
                     target: "cfgserver::control", %group, %host, %error,
-                    "a host name does not resolve, its last good address stays"
+                    "cannot resolve host name, keeping its last known address"
                 ),
-                None => tracing::info!(target: "cfgserver::control", %group, %host, "a host name resolves again"),
+                None => tracing::info!(target: "cfgserver::control", %group, %host, "host name resolves again"),
             }
         }
     }
@@ -182,7 +182,7 @@ impl Leader {
 
     /// Commits a step of planned work.
     fn commit(&self, command: Command) {
-        tracing::info!(target: "cfgserver::control", ?command, "planned work");
+        tracing::info!(target: "cfgserver::control", ?command, "maintenance step");
         let proposing = self.shared.proposals.propose(command, None);
         self.proposals.push(Box::pin(async move {
             let result = proposing.await;

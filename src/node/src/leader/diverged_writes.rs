@@ -55,7 +55,7 @@ pub(super) async fn read(
     let saved = tokio::time::timeout(SAVE_TIMEOUT, saving.finish()).await;
     let saved = saved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let saved = saved.unwrap_or_else(|error| {
-        tracing::warn!(target: "cfgserver::control", group = %group.name, address = %login.address, %error, "lost writes cannot be saved");
+        tracing::warn!(target: "cfgserver::control", group = %group.name, address = %login.address, %error, "cannot save lost writes");
         None
     });
     let saved = saved.map(|file| NodeLostWritesFile {

@@ -219,21 +219,21 @@ impl Leader {
         _ = tokio::time::timeout(CLEANUP_DRAIN_TIMEOUT, replies).await.is_ok();
         self.cleaning.clear();
         self.cleaners.clear();
-        tracing::info!(target: "cfgserver::control", to, "handing leadership to a node that reaches more");
+        tracing::info!(target: "cfgserver::control", to, "transferring leadership to a node that can reach more instances");
         match self.shared.proposals.hand_over(to).await {
             Ok(()) => {
                 let left = leadership.wait_for(|now| !now.is_leader);
                 _ = tokio::time::timeout(STEP_DOWN_TIMEOUT, left).await.is_ok();
             }
             Err(error) => {
-                tracing::warn!(target: "cfgserver::control", to, %error, "leadership was not handed over");
+                tracing::warn!(target: "cfgserver::control", to, %error, "leadership transfer failed");
             }
         }
         self.engine.resume_leadership();
     }
 
     fn leave(self) {
-        tracing::info!(target: "cfgserver::control", term = self.term, "no longer leading");
+        tracing::info!(target: "cfgserver::control", term = self.term, "no longer the leader");
         for (reply, why) in self.engine.leave() {
             reply.send(Err(why));
         }

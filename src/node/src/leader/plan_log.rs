@@ -13,36 +13,36 @@ pub(super) fn proposal(group: &Group, command: &Command, now: ClockReading) {
         Command::Outage { votes, replicas, .. } => {
             let held = failover_blocker(group, now).filter(|_| replicas.is_empty());
             let why = held.unwrap_or(FailoverBlocker::NoGoodReplica);
-            info!(target: "cfgserver::control", group = %group.name, votes, %why, "primary down, nothing promoted");
+            info!(target: "cfgserver::control", group = %group.name, votes, %why, "primary down, no replica promoted");
             for (address, reason) in replicas {
-                info!(target: "cfgserver::control", group = %group.name, %address, %reason, "replica passed over");
+                info!(target: "cfgserver::control", group = %group.name, %address, %reason, "replica skipped");
             }
         }
         Command::Learn { members, .. } => {
             for (address, member) in members {
                 let known = group.members.get(address).and_then(|known| known.quarantine.as_ref());
                 if let Some(reason) = member.quarantine.as_ref().filter(|why| known != Some(*why)) {
-                    warn!(target: "cfgserver::control", group = %group.name, %address, %reason, "instance gets no orders");
+                    warn!(target: "cfgserver::control", group = %group.name, %address, %reason, "instance quarantined, not reconfiguring it");
                 }
             }
         }
         Command::UndoFailover { epoch, fault, .. } => {
-            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "coordinated failover is undone");
+            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "rolling back switchover");
         }
         Command::AbortFailover { epoch, fault, .. } => {
-            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "failover given up");
+            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "failover aborted");
         }
         Command::CountOnce { address, others, .. } => {
             let others: Vec<String> = others.iter().map(ToString::to_string).collect();
             let others = others.join(" ");
-            info!(target: "cfgserver::control", group = %group.name, %address, others, "one process at several addresses");
+            info!(target: "cfgserver::control", group = %group.name, %address, others, "same process found at several addresses");
         }
         Command::Relocate { groups } => {
             for (from, to) in groups.iter().flat_map(|relocation| &relocation.moves) {
                 let host = group.hosts.get(from).map(ToString::to_string).unwrap_or_default();
                 match to {
                     Some(to) => {
-                        info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "found at another address");
+                        info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "instance found at a new address");
                     }
                     None => {
                         info!(target: "cfgserver::control", group = %group.name, host, address = %from, "address taken by another instance");
@@ -52,7 +52,7 @@ pub(super) fn proposal(group: &Group, command: &Command, now: ClockReading) {
         }
         Command::Readdress { from, to, .. } => {
             let host = group.hosts.get(from).map(ToString::to_string).unwrap_or_default();
-            info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "found at another address");
+            info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "instance found at a new address");
         }
         _ => debug!(target: "cfgserver::control", group = %group.name, ?command, "propose"),
     }
@@ -82,7 +82,7 @@ pub(super) fn maintenance(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
         let automatic = input.group.config.automatic;
         info!(
             target: "cfgserver::control", group = %input.group.name, failover = %automatic,
-            "automatic failover is off, nothing promoted; SENTINEL FAILOVER is still carried out"
+            "automatic failover is off, no replica promoted; SENTINEL FAILOVER still works"
         );
     }
 }
@@ -98,7 +98,7 @@ pub(super) fn warnings(group: &Group, known: &mut Vec<String>, now: Vec<String>)
 /// Logs a planner defect, and the replicas that an imminent failover skips, with reasons.
 pub(super) fn plan(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if let Some(defect) = &planned.plan.defect {
-        error!(target: "cfgserver::control", group = %input.group.name, defect, "please report this");
+        error!(target: "cfgserver::control", group = %input.group.name, defect, "internal error, please report this");
     }
     for action in &planned.plan.actions {
         let Action::Propose(Command::OpenFailover { kind, candidate, .. }) = action else {
@@ -114,7 +114,7 @@ pub(super) fn plan(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
         for (address, reason) in select(input, planned.planner_state, purpose, planned.now).ineligible {
             if address != *candidate {
                 info!(
-                    target: "cfgserver::control", group = %input.group.name, %address, %reason, "replica passed over"
+                    target: "cfgserver::control", group = %input.group.name, %address, %reason, "replica skipped"
                 );
             }
         }

@@ -38,7 +38,7 @@ async fn look(shared: &LeaderState, watch: &mut ReadReplicaTracker) {
             let replicas: Vec<String> = replicas.iter().map(ToString::to_string).collect();
             info!(
                 target: "cfgserver::control", pool = %pool.name, %group, replicas = replicas.join(","),
-                "other replicas serve reads"
+                "read replicas changed"
             );
         }
         if !changes.is_empty() {
@@ -50,6 +50,6 @@ async fn look(shared: &LeaderState, watch: &mut ReadReplicaTracker) {
         return;
     }
     if let Err(error) = shared.proposals.propose(Command::SetReadable { pools }, None).await {
-        warn!(target: "cfgserver::control", %error, "replicas for reads not committed yet");
+        warn!(target: "cfgserver::control", %error, "read replicas not committed yet");
     }
 }

@@ -132,7 +132,7 @@ impl OrderLinks for RedisLinks {
         let lender = self.lender.clone();
         Box::pin(async move {
             let lent = lender.borrow(target.address, limit).await.ok_or(OrderError::Full)?;
-            info!(target: "cfgserver::control", address = %target.address, "it takes no more clients: the probe lends its connection");
+            info!(target: "cfgserver::control", address = %target.address, "instance accepts no more clients, borrowing the probe's connection");
             Ok(Box::new(OrderLink::open_on(lent, &target, name, limit).await?) as Box<_>)
         })
     }

@@ -140,7 +140,7 @@ impl InstanceProbeTask {
         if self.shared.board.note_hello(hello, self.shared.clock.now()) {
             warn!(
                 target: "cfgserver::probe", group = %self.probe.context().group.name, %from, id,
-                "a Sentinel that is not ours watches this group and may fail it over: nothing is adopted from it"
+                "a foreign Sentinel monitors this group and may fail it over: its configuration is ignored"
             );
         }
     }
@@ -150,22 +150,22 @@ impl InstanceProbeTask {
         match finding {
             ProbeLogEntry::Down(cause) => info!(
                 target: "cfgserver::probe", %group, %address, ?cause, last_error = self.probe.last_error(),
-                "judged down"
+                "instance considered down"
             ),
             ProbeLogEntry::Judged(verdict) => debug!(target: "cfgserver::probe", %group, %address, ?verdict, "judged"),
             ProbeLogEntry::SecondAnswers => {
-                debug!(target: "cfgserver::probe", %address, "first connection is silent, second answers");
+                debug!(target: "cfgserver::probe", %address, "first connection is not responding, second one is");
             }
             ProbeLogEntry::ScriptKilled => info!(
                 target: "cfgserver::probe", %group, %address,
-                "a script keeps it from answering: SCRIPT KILL"
+                "instance is blocked by a script, sending SCRIPT KILL"
             ),
             ProbeLogEntry::UnusableInfo(error) => {
-                warn!(target: "cfgserver::probe", %group, %address, error, "INFO cannot be used");
+                warn!(target: "cfgserver::probe", %group, %address, error, "unusable INFO reply");
             }
             ProbeLogEntry::LocalError(error) => warn!(
                 target: "cfgserver::probe", error,
-                "this node cannot open connections, instances are not judged"
+                "this node cannot open connections, instance health is not evaluated"
             ),
         }
     }

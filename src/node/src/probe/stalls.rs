@@ -13,7 +13,7 @@ pub(super) async fn run(shared: Arc<ProbeState>) {
         let runtime_settings = shared.board.runtime_settings();
         let (stalls, event) = lock(&shared.health).tick(&runtime_settings, shared.clock.now());
         for stall in stalls {
-            warn!(target: "cfgserver::probe", stalled_ms = stall.to.since(stall.from), "this node stood still");
+            warn!(target: "cfgserver::probe", stalled_ms = stall.to.since(stall.from), "this node was stalled");
         }
         if let Some(event) = event {
             shared.announce.announce(event);

@@ -73,7 +73,7 @@ async fn report(reporter: &mut VoteReporter, shared: &ProbeState, votes: &dyn Vo
         let answer = tokio::time::timeout(Duration::from_millis(REPORT_TIMEOUT_MS), votes.report(report)).await;
         let ack = answer.as_ref().ok().and_then(|answer| answer.as_ref().ok());
         if ack != Some(&VoteAck::Taken) && !is_whole {
-            debug!(target: "cfgserver::probe", ?answer, "votes not taken");
+            debug!(target: "cfgserver::probe", ?answer, "votes not accepted");
         }
         reporter.on_ack(ack, clock.now());
     }

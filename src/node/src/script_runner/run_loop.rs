@@ -96,7 +96,7 @@ impl RunLoop {
                 ScriptLoopInput::LeadershipChanged => self.follow_leadership(),
                 ScriptLoopInput::Event(Some(event)) => self.handle_event(&event),
                 ScriptLoopInput::Event(None) => {
-                    warn!(target: "cfgserver::script", "event queue full, scripts of some events were not run");
+                    warn!(target: "cfgserver::script", "event queue full, scripts were not run for some events");
                     self.events = self.parts.hub.subscribe();
                 }
                 ScriptLoopInput::ProcessEnded((id, status)) => self.ended(id, process::end(status)),
@@ -195,7 +195,7 @@ impl RunLoop {
             if !std::mem::replace(&mut self.warned_disabled, true) {
                 warn!(
                     target: "cfgserver::script", script = words.first(),
-                    "scripts are not run by this node: it was started without --deny-scripts-reconfig no"
+                    "this node does not run scripts: it was started without --deny-scripts-reconfig no"
                 );
             }
             return;

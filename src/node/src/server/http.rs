@@ -143,8 +143,8 @@ async fn send(
 /// credentials in plaintext.
 fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpResponse> {
     let reason = match stream.unmet_tls_requirement()? {
-        UnmetTlsRequirement::Tls => "this port speaks TLS",
-        UnmetTlsRequirement::Certificate => "this needs a client certificate (tls-auth-clients)",
+        UnmetTlsRequirement::Tls => "this port requires TLS",
+        UnmetTlsRequirement::Certificate => "a client certificate is required (tls-auth-clients)",
     };
     Some(HttpResponse::only_probes(target, reason))
 }

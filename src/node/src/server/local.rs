@@ -50,7 +50,7 @@ impl ServerState {
                 {
                     warn!(
                         target: "cfgserver::server", %group, sentinel = %address, id,
-                        "a Sentinel that is not ours watches this group and may fail it over: nothing is adopted from it"
+                        "a foreign Sentinel monitors this group and may fail it over: its configuration is ignored"
                     );
                 }
             }
@@ -89,7 +89,7 @@ impl Files for LocalFiles {
 
     fn lost_writes(&self, file: &str, offset: u64) -> Result<Vec<u8>, String> {
         let folder = self.0.lost_writes();
-        let folder = folder.ok_or("this node saves none: start it with --lost-writes-dir")?;
+        let folder = folder.ok_or("this node does not save lost writes: start it with --lost-writes-dir")?;
         let part = folder.read(file, offset, PART_BYTES);
         part.map_err(|error| format!("cannot read {file}: {error}"))
     }

@@ -24,8 +24,8 @@ impl PrefixWarnings {
         if self.is_new(peer, short, long) {
             warn!(
                 target: "cfgserver::server", proxy = peer, %short, %long,
-                "proxy uses two groups, and one name is a prefix of the other: NetEase's twemproxy confuses their switches \
-                 and then refuses its clients for a heartbeat; names of equal length avoid that"
+                "proxy uses two groups, and one name is a prefix of the other: NetEase's twemproxy confuses their failovers and then \
+                 refuses clients for one heartbeat; use names of equal length to avoid this"
             );
         }
     }

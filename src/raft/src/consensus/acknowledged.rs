@@ -151,7 +151,7 @@ impl ConsensusCore {
         let theirs = acknowledged.round_trip();
         if theirs != self.round_trip && self.contacts.round_trip(id) != Some(theirs) {
             warn!(target: "cfgserver::raft", node = id, theirs_ms = theirs.ms(), own_ms = self.round_trip.ms(),
-                "nodes are set to different round trips: start all with the same --round-trip-ms");
+                "nodes have different round-trip settings: start all of them with the same --round-trip-ms");
         }
         self.contacts.remember(id, acknowledged)
     }
@@ -180,9 +180,9 @@ impl ConsensusCore {
         let forgot = remembered.term > term || remembered.index > end;
         if forgot && !defects::is_on(Mutation::OlderCopyServes) {
             self.fail(NodeFailure::Refused(format!(
-                "this data directory is an older copy: node {peer} knows that this node had log entry {} and had voted in \
-                 term {}, and here are entry {end} and term {term}. Start it on its newest data, or replace it: \
-                 CFG NODE REMOVE {me} on another node, then an empty data directory, a new node id, and --join",
+                "this data directory is an older copy: node {peer} knows that this node had log entry {} and had voted in term {}, but \
+                 the directory has entry {end} and term {term}. Start the node with its newest data, or replace it: run CFG NODE REMOVE \
+                 {me} on another node, then start with an empty data directory, a new node id, and --join",
                 remembered.index,
                 remembered.term,
                 me = self.me

@@ -180,7 +180,7 @@ impl ConsensusCore {
         let shorter = identity.clone().with_round_trip(self.round_trip);
         match shorter.save(self.store.as_ref()).await {
             Ok(()) => *identity = shorter,
-            Err(error) => warn!(target: "cfgserver::raft", %error, "shorter round trip not saved"),
+            Err(error) => warn!(target: "cfgserver::raft", %error, "cannot save the shorter round-trip time"),
         }
     }
 

@@ -81,8 +81,7 @@ pub(super) fn existing_cluster_conflict(id: Option<NodeId>, address: &str, probe
     let cluster = probed.cluster.as_ref().filter(|_| probed.initialised)?;
     let name = id.map_or(String::new(), |id| format!(" {id}"));
     Some(format!(
-        "this node is empty, but node{name} at {address} already belongs to cluster {cluster}; a new node is started \
-         with --join and a new id"
+        "this node is empty, but node{name} at {address} already belongs to cluster {cluster}; start a new node with --join and a new id"
     ))
 }
 
@@ -120,7 +119,7 @@ impl ConsensusCore {
         let body: ClusterAssignment = decode(body).map_err(|error| error.to_string())?;
         let initialised = self.raft.is_initialized().await.map_err(|error| error.to_string())?;
         if initialised || !waits {
-            return Err("this node does not wait for a cluster".to_owned());
+            return Err("this node is not waiting to join a cluster".to_owned());
         }
         self.set_cluster(body.cluster, origin).await?;
         Ok(Vec::new())
@@ -158,7 +157,7 @@ impl ConsensusCore {
         let count = nodes.len();
         self.raft.initialize(nodes).await.map_err(|error| error.to_string())?;
         if let Some(cluster) = self.local.cluster() {
-            info!(target: "cfgserver::raft", %cluster, nodes = count, "cluster founded");
+            info!(target: "cfgserver::raft", %cluster, nodes = count, "cluster bootstrapped");
         }
         Ok(())
     }
@@ -174,7 +173,7 @@ impl ConsensusCore {
                 Ok(()) => {}
                 Err(BootstrapBlocker::Refused(reason)) => return self.fail(NodeFailure::Refused(reason)),
                 Err(BootstrapBlocker::Nodes(missing)) if rounds.is_multiple_of(ROUNDS_PER_LINE) => {
-                    info!(target: "cfgserver::raft", ?missing, "waiting for the other founders");
+                    info!(target: "cfgserver::raft", ?missing, "waiting for the other bootstrap peers");
                 }
                 Err(BootstrapBlocker::Nodes(_)) => {}
             }
@@ -200,7 +199,7 @@ impl ConsensusCore {
                     // A single refusal may be the fault of that peer; when most of them refuse, it is this node's.
                     if refusals * 2 > founders.len() - 1 {
                         return Err(BootstrapBlocker::Refused(format!(
-                            "the node at {address} refuses: {refusal}"
+                            "the node at {address} refused: {refusal}"
                         )));
                     }
                     missing.insert(id, refusal.to_string());
@@ -258,7 +257,7 @@ impl ConsensusCore {
             told.map_err(|error| BootstrapBlocker::Nodes(BTreeMap::from([(*id, error.to_string())])))?;
         }
         if let Err(reason) = self.initialize(nodes).await {
-            warn!(target: "cfgserver::raft", reason, "cluster not founded");
+            warn!(target: "cfgserver::raft", reason, "cluster bootstrap failed");
         }
         Ok(())
     }
@@ -274,11 +273,11 @@ enum BootstrapBlocker {
 fn check_founder(probed: &BootstrapStatus, address: &str, founders: &BTreeMap<NodeId, String>) -> Result<(), String> {
     match &probed.waits {
         ReportedJoinState::Founders(theirs) if theirs == founders => Ok(()),
-        ReportedJoinState::Founders(_) => Err(format!("the node at {address} was started with other --peers")),
+        ReportedJoinState::Founders(_) => Err(format!("the node at {address} was started with different --peers")),
         ReportedJoinState::Nothing if probed.initialised => {
-            Err(format!("the node at {address} belongs to a cluster already"))
+            Err(format!("the node at {address} already belongs to a cluster"))
         }
-        ReportedJoinState::Nothing => Err(format!("the node at {address} founds a cluster of its own")),
+        ReportedJoinState::Nothing => Err(format!("the node at {address} is bootstrapping its own cluster")),
         ReportedJoinState::Adoption => Err(format!("the node at {address} was started with --join")),
     }
 }

@@ -73,7 +73,7 @@ pub enum NodeFailure {
     Refused(String),
     /// The node was removed from its cluster: exit code 1.
     #[error(
-        "this node was removed from the cluster. To replace it: an empty data directory, a new node id, and --join"
+        "this node was removed from the cluster. To replace it, start with an empty data directory, a new node id, and --join"
     )]
     Removed,
     /// Raft or the disk failed: exit code 70.

@@ -171,7 +171,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 fn entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
     let entry: LogEntry = decode(bytes)?;
     if entry.index() != index {
-        let reason = format!("entry {} stands in the place of entry {index}", entry.index());
+        let reason = format!("found entry {} where entry {index} was expected", entry.index());
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(entry)

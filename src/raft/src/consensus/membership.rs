@@ -94,7 +94,7 @@ impl ConsensusCore {
     /// Takes the membership lock, and waits for any abandoned earlier change to commit, because
     /// Raft rejects a new one until then. Read the membership only after this call.
     async fn begin_change(&self, by: RequestedBy) -> Result<tokio::sync::MutexGuard<'_, ()>, WriteError> {
-        let busy = || refused("another change of the cluster is in progress");
+        let busy = || refused("another membership change is in progress");
         let changing = tokio::time::timeout(BUSY_TIMEOUT, self.changing.lock()).await;
         let changing = changing.map_err(|_| busy())?;
         if !self.await_metrics(BUSY_TIMEOUT, is_settled).await {
@@ -124,7 +124,7 @@ impl ConsensusCore {
         self.await_caught_up(id, CATCH_UP_TIMEOUT).await?;
         let voter = || ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         self.change(|| self.raft.change_membership(voter(), true)).await?;
-        info!(target: "cfgserver::raft", node = id, address, "node is a voter");
+        info!(target: "cfgserver::raft", node = id, address, "node promoted to voter");
         self.await_voter(id).await
     }
 
@@ -146,7 +146,7 @@ impl ConsensusCore {
 
     async fn set_address(&self, id: NodeId, node: Node, address: &str) -> Result<(), WriteError> {
         let address = address.to_owned();
-        info!(target: "cfgserver::raft", node = id, from = node.address, to = address, "node has another address");
+        info!(target: "cfgserver::raft", node = id, from = node.address, to = address, "node address changed");
         let nodes = BTreeMap::from([(id, Node { address, ..node })]);
         let moved = || ChangeMembers::SetNodes(nodes.clone());
         self.change(|| self.raft.change_membership(moved(), true)).await?;
@@ -161,7 +161,7 @@ impl ConsensusCore {
             return;
         }
         if let Err(error) = self.set_address(self.me, self.node.clone(), &self.node.address).await {
-            warn!(target: "cfgserver::raft", %error, "own address not recorded");
+            warn!(target: "cfgserver::raft", %error, "cannot record this node's address");
         }
     }
 
@@ -208,9 +208,9 @@ impl ConsensusCore {
         }
         let last = ChangeMembers::AddVoterIds(BTreeSet::new());
         match within(CHANGE_TIMEOUT, self.raft.change_membership(last, true)).await {
-            Ok(Ok(_)) => info!(target: "cfgserver::raft", "unfinished change of the members completed"),
-            Ok(Err(error)) => warn!(target: "cfgserver::raft", %error, "change of the members not completed"),
-            Err(_) => warn!(target: "cfgserver::raft", "change of the members not completed: no majority"),
+            Ok(Ok(_)) => info!(target: "cfgserver::raft", "unfinished membership change completed"),
+            Ok(Err(error)) => warn!(target: "cfgserver::raft", %error, "membership change not completed"),
+            Err(_) => warn!(target: "cfgserver::raft", "membership change not completed: no majority"),
         }
     }
 
@@ -221,7 +221,7 @@ impl ConsensusCore {
         let membership = &metrics.membership_config;
         if self.feed.state().header().removed.contains(&id) {
             return Err(refused(format!(
-                "node id {id} was removed; node ids are never used again"
+                "node id {id} was removed; node ids cannot be reused"
             )));
         }
         let is_voter = membership.voter_ids().any(|voter| voter == id);
@@ -241,7 +241,7 @@ impl ConsensusCore {
             .map_err(|error| at(&error))?;
         if probed.level.max(1) < self.feed.state().header().level {
             return Err(at(
-                &"runs an older version, which this cluster is beyond: upgrade it first",
+                &"runs an older version that this cluster no longer supports: upgrade it first",
             ));
         }
         let cluster = self.local.cluster().ok_or(WriteError::NoLeader)?;
@@ -254,10 +254,10 @@ impl ConsensusCore {
             // An earlier leader had begun to add the node, and that change was lost. The node was never a member, so no
             // leader relies on its vote, and its log is continued.
             let begun = probed.cluster == Some(cluster) && !self.feed.state().nodes().contains_key(&id);
-            return begun.then_some(node).ok_or_else(|| at(&"has data already"));
+            return begun.then_some(node).ok_or_else(|| at(&"already has data"));
         }
         if probed.waits != ReportedJoinState::Adoption {
-            return Err(at(&"does not wait to be added; start it with --join"));
+            return Err(at(&"is not waiting to be added; start it with --join"));
         }
         let body = encode(&ClusterAssignment { cluster });
         let told = self
@@ -336,7 +336,7 @@ impl ConsensusCore {
             .call(Call::Retire, Vec::new(), PROBE_TIMEOUT)
             .await;
         if let Err(error) = told {
-            info!(target: "cfgserver::raft", node = id, %error, "removed node not informed");
+            info!(target: "cfgserver::raft", node = id, %error, "cannot notify the removed node");
         }
     }
 
@@ -364,7 +364,7 @@ impl ConsensusCore {
         match self.await_metrics(self.round_trip.scale(TAKE_OVER_TIMEOUT), gone).await {
             true => Ok(()),
             false => {
-                warn!(target: "cfgserver::raft", to, "leadership was not taken over in time");
+                warn!(target: "cfgserver::raft", to, "leadership transfer timed out");
                 Err(refused(format!("node {to} did not take over in time")))
             }
         }
@@ -401,7 +401,7 @@ impl ConsensusCore {
             true => Ok(()),
             false => {
                 self.handing_over.store(0, Ordering::SeqCst);
-                Err(refused("orders are on their way"))
+                Err(refused("commands to instances are still in flight"))
             }
         }
     }
@@ -476,7 +476,8 @@ fn stays(id: NodeId, silent: &[NodeId]) -> String {
     let silent: Vec<String> = silent.iter().map(NodeId::to_string).collect();
     let silent = silent.join(", ");
     format!(
-        "node {id} stays: no write would succeed without it, for these voters cannot be reached: {silent}; start or remove those first"
+        "cannot remove node {id}: no write would succeed without it, because these voters cannot be reached: {silent}; start or remove \
+         them first"
     )
 }
 

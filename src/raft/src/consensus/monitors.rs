@@ -130,7 +130,7 @@ impl ConsensusCore {
                 let by = match &command {
                     Command::Nodes { .. } => lock(&self.members_by).clone(),
                     Command::Raise { level } => {
-                        info!(target: "cfgserver::raft", cluster_level = level, "nodes of earlier versions cannot join any more");
+                        info!(target: "cfgserver::raft", cluster_level = level, "nodes of earlier versions can no longer join");
                         None
                     }
                     _ => None,

@@ -92,7 +92,7 @@ impl SurvivorData {
 }
 
 fn read(store: &dyn Store) -> io::Result<(NodeIdentity, SurvivorData)> {
-    let none = || io::Error::other("it belongs to no cluster yet");
+    let none = || io::Error::other("it does not belong to a cluster yet");
     let identity = NodeIdentity::load(store)?.filter(|identity| identity.cluster.is_some());
     let identity = identity.ok_or_else(none)?;
     let StoredStateMachine { mut state, applied } = StoredStateMachine::from(store)?;

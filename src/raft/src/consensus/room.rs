@@ -67,9 +67,9 @@ impl ConsensusCore {
                 continue;
             }
             let Some(to) = self.successor_with_room() else { continue };
-            info!(target: "cfgserver::raft", to, "handing leadership to a node whose disk has room");
+            info!(target: "cfgserver::raft", to, "transferring leadership to a node with free disk space");
             if let Err(error) = self.hand_over(Some(to)).await {
-                warn!(target: "cfgserver::raft", to, %error, "leadership was not handed over");
+                warn!(target: "cfgserver::raft", to, %error, "leadership transfer failed");
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }

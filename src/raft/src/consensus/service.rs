@@ -95,10 +95,10 @@ impl PeerService for RaftService {
 /// Returns the error message of a node whose applied log contradicts the leader's.
 fn refuse_leader(index: u64, leader: NodeId) -> RpcErrorText {
     format!(
-        "the log of node {leader}, which leads, has another entry {index} than this node has applied: a majority of the \
-         cluster was started on older copies of its data, and lacks acknowledged writes. This node keeps what it has and \
-         stops. To go on without those writes, replace this node: CFG NODE REMOVE on another one, then an empty data \
-         directory, a new node id, and --join"
+        "entry {index} in the log of the leader, node {leader}, differs from the one that this node has applied: a majority of the \
+         cluster was started from older copies of its data and lacks acknowledged writes. This node keeps its data and stops. To \
+         continue without those writes, replace this node: run CFG NODE REMOVE on another node, then start with an empty data directory, \
+         a new node id, and --join"
     )
 }
 
@@ -323,8 +323,8 @@ impl ConsensusCore {
         };
         let is_whole = |sent: &Bytes| *sent == digest(&meta, &data);
         if !piece.digest.as_ref().is_none_or(is_whole) {
-            warn!(target: "cfgserver::raft", from, bytes = data.len(), "snapshot damaged on its way, refused");
-            return Err("the snapshot was damaged on its way".to_owned());
+            warn!(target: "cfgserver::raft", from, bytes = data.len(), "snapshot damaged in transit, rejected");
+            return Err("the snapshot was damaged in transit".to_owned());
         }
         let snapshot = data.freeze();
         Ok(Some(Snapshot { meta, snapshot }))

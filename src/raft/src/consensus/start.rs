@@ -79,12 +79,12 @@ pub enum StartError {
     #[error("--peers does not contain this node's own id, {0}")]
     NotAPeer(NodeId),
     /// A peer is not on loopback, and no cluster secret is set.
-    #[error("several nodes beyond loopback need a cluster secret: {0} is not on this machine")]
+    #[error("a cluster that spans machines needs a cluster secret: {0} is not on this machine")]
     NoSecret(String),
     /// The node's data or start options conflict with its cluster.
     #[error("{0}")]
     Refused(String),
-    #[error("raft does not start: {0}")]
+    #[error("cannot start raft: {0}")]
     Raft(String),
 }
 
@@ -284,7 +284,7 @@ async fn look_around(options: &StartOptions, links: &Links, loaded: &StoredState
     let removed = refusals.iter().any(|(_, refusal)| refusal.is_removed());
     match refusals.first() {
         Some((address, refusal)) if removed || enough(refusals.len()) => {
-            Err(StartError::Refused(format!("the node at {address} refuses: {refusal}")))
+            Err(StartError::Refused(format!("the node at {address} refused: {refusal}")))
         }
         Some((address, refusal)) => {
             warn!(target: "cfgserver::raft", %address, %refusal, "refused by a peer");
@@ -311,7 +311,7 @@ async fn start_raft(
     let id = options.node_id;
     let node = RaftNode::new(id, config, network, log, machine);
     let started = runtime.run(&options.tasks, "raft-start", node);
-    let started = started.await.ok_or_else(|| failed(&"its thread ended"))?;
+    let started = started.await.ok_or_else(|| failed(&"its thread exited"))?;
     let raft = started.map_err(|error| failed(&error))?;
     _ = pulse.set(raft.metrics());
     Ok(raft)
@@ -328,7 +328,7 @@ async fn check_origin(core: &ConsensusCore) -> Result<(), StartError> {
     };
     match (&identity.cluster, identity.origin) {
         (Some(cluster), origin) if origin != Some(expected) => Err(StartError::Refused(format!(
-            "this node was on its way into cluster {cluster} in another way and cannot go on {how}"
+            "this node had begun to join cluster {cluster} in a different way and cannot continue {how}"
         ))),
         _ => Ok(()),
     }
@@ -355,8 +355,7 @@ async fn begin(core: &Arc<ConsensusCore>) -> Result<(), StartError> {
             let (id, address) = (core.me, &core.node.address);
             warn!(
                 target: "cfgserver::raft", known, started_at = address,
-                "the cluster looks for this node at another address: start it there, or run CFG NODE MOVE {id} {address} on \
-                 another node"
+                "the cluster expects this node at a different address: start it there, or run CFG NODE MOVE {id} {address} on another node"
             );
         }
         return Ok(());

@@ -184,12 +184,12 @@ async fn begin(
 ) -> io::Result<()> {
     let invalid = |text| io::Error::new(io::ErrorKind::InvalidData, text);
     let Ok([name, number, body]) = <[Bytes; 3]>::try_from(request) else {
-        return Err(invalid("a peer request has a name, a number and a body"));
+        return Err(invalid("a peer request must have a name, a number and a body"));
     };
     let number = std::str::from_utf8(&number)
         .ok()
         .and_then(|digits| digits.parse::<u64>().ok());
-    let number = number.ok_or_else(|| invalid("a peer request has a number"))?;
+    let number = number.ok_or_else(|| invalid("a peer request must have a number"))?;
     let Some(call) = Call::parse(&name) else {
         put_answer(number, Err("ERR unknown peer request".to_owned()), out);
         return Ok(());

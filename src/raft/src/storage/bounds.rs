@@ -25,7 +25,7 @@ impl LogBounds {
             if *index != end {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidInput,
-                    format!("entry {index} does not fit behind a log that ends before {end}"),
+                    format!("entry {index} cannot be appended to a log that ends before {end}"),
                 ));
             }
             end += 1;

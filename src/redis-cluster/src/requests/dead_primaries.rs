@@ -14,7 +14,7 @@ use crate::{ClusterInput, misdirected_replicas, recovery};
 
 /// How long an operator's declaration that primaries are dead stays valid.
 const RECOVERY_MS: DurationMs = 2 * 60_000;
-const BETTER: &str = "Starting the dead nodes is better: writes that only they have are lost after a takeover.";
+const BETTER: &str = "Prefer restarting the dead nodes: a takeover loses any writes that only they have.";
 
 /// Returns what an operator can do for a shard whose primary is down.
 pub fn way_out(input: &ClusterInput<'_>, shard: ShardNumber) -> String {
@@ -22,13 +22,13 @@ pub fn way_out(input: &ClusterInput<'_>, shard: ShardNumber) -> String {
     let primary = picture.primary(shard).map(|(_, node)| node.address.to_string());
     let best = recovery::best_replica(picture, shard).and_then(|(id, _)| picture.nodes.get(id));
     match best {
-        Some(_) if !input.is_stuck(shard) => "no replica was elected yet".to_owned(),
+        Some(_) if !input.is_stuck(shard) => "no replica has been elected yet".to_owned(),
         Some(replica) => format!(
-            "Redis elects no replica: start it, or: cfgserver redis-cluster promote {} --force",
+            "Redis is not electing a replica: start the primary, or run: cfgserver redis-cluster promote {} --force",
             replica.address
         ),
         None => format!(
-            "no other node has its data, so it is not replaced: start it, or give up its keys: cfgserver redis-cluster abandon {}",
+            "no other node has its data, so it is not replaced: start it, or discard its keys: cfgserver redis-cluster abandon {}",
             primary.unwrap_or_default()
         ),
     }
@@ -59,7 +59,7 @@ impl ClusterPreflight<'_> {
         let (input, picture) = (self.input, self.input.snapshot);
         let dead = BTreeSet::from_iter(picture.primary(shard).map(|(id, _)| id.clone()));
         let is_busy = input.cluster.work.recovery.is_some();
-        let busy = is_busy.then(|| "a takeover is under way: wait for it".to_owned());
+        let busy = is_busy.then(|| "a takeover is in progress: wait for it to finish".to_owned());
         self.refuse(
             [input.orders_blocker(), input.unresolved_name(), busy]
                 .into_iter()
@@ -83,7 +83,7 @@ impl ClusterPreflight<'_> {
         if !own.is_some_and(|(_, own)| recovery::has_data(picture, shard, own)) {
             let way = way_out(input, shard);
             return self.refuse([format!(
-                "{address} does not answer, or lacks the data of shard {shard}: {way}"
+                "{address} is not responding or lacks the data of shard {shard}: {way}"
             )]);
         }
         if !picture.has_majority() {
@@ -93,7 +93,7 @@ impl ClusterPreflight<'_> {
             )]);
         }
         self.describe_dead(shard, Some(id));
-        self.add_line(format!("{address} is promoted by CLUSTER FAILOVER FORCE. {BETTER}"));
+        self.add_line(format!("{address} will be promoted with CLUSTER FAILOVER FORCE. {BETTER}"));
         self.recover_shard(shard, id);
     }
 
@@ -103,7 +103,7 @@ impl ClusterPreflight<'_> {
         let mut primaries = picture.primaries();
         let dead = primaries.find(|(.., node)| node.address == address && node.unreachable_ms().is_some());
         let Some((shard, _, primary)) = dead else {
-            return self.refuse([format!("{address} is no dead primary")]);
+            return self.refuse([format!("{address} is not a dead primary")]);
         };
         let may_have_data = |node: &ObservedClusterNode| match node.info() {
             Some(info) => info.keys > 0 || info.loading,
@@ -122,12 +122,12 @@ impl ClusterPreflight<'_> {
             .next()
             .or(heir.map(|(_, id, _)| id));
         let Some((id, node)) = successor.and_then(|id| picture.nodes.get_key_value(id)) else {
-            return self.refuse(["no other primary answers".to_owned()]);
+            return self.refuse(["no other primary is responding".to_owned()]);
         };
         self.describe_dead(shard, None);
         let slots = count(primary.slots.count(), "slot");
         self.add_line(format!(
-            "ALL KEYS of its {slots} are given up, even if it comes back. {} serves them empty.",
+            "ALL KEYS in its {slots} will be lost, even if it comes back. {} takes over the empty slots.",
             node.address
         ));
         self.recover_shard(shard, id);
@@ -140,7 +140,7 @@ impl ClusterPreflight<'_> {
             let why = match picture.outside.get(address) {
                 Some(Ok(answers)) if picture.nodes.contains_key(&answers.view.id) => continue,
                 Some(Err(why)) => why.to_string(),
-                _ => format!("is no node of {}", input.cluster.name),
+                _ => format!("is not a node of {}", input.cluster.name),
             };
             self.refuse([format!("{address} {why}")]);
         }
@@ -148,12 +148,12 @@ impl ClusterPreflight<'_> {
         let strayed = misdirected_replicas(picture).count() as u64;
         if !lost.is_empty() {
             self.add_line(format!(
-                "{} with new addresses are introduced to each other",
+                "{} with new addresses will be introduced to each other",
                 count(lost.len() as u64, "node")
             ));
         } else if strayed > 0 {
             self.add_line(format!(
-                "{} get the present addresses of their primaries",
+                "{} will be pointed at the current addresses of their primaries",
                 count(strayed, "replica")
             ));
         }
@@ -176,14 +176,14 @@ impl ClusterPreflight<'_> {
         let answering = all - missing.len();
         if picture.reachable_nodes().next().is_none() {
             let how = "start its nodes. If they have new addresses: --at HOST:PORT,...";
-            self.refuse([format!("no node of {name} answers: {how}")]);
+            self.refuse([format!("no node of {name} is responding: {how}")]);
             return BTreeSet::new();
         }
         if answering > all / 2 {
             return self.unelected_primaries(answering);
         }
         self.add_line(format!(
-            "{} of {all} primaries are dead: {name} cannot elect others",
+            "{} of {all} primaries are dead: {name} cannot elect new ones",
             missing.len()
         ));
         let mut dead = BTreeSet::new();
@@ -194,13 +194,13 @@ impl ClusterPreflight<'_> {
         }
         if answering + dead.len() <= all / 2 {
             self.refuse([
-                "too few of the dead primaries have a replica to bring a majority back: start them".to_owned(),
+                "too few of the dead primaries have a replica to restore a majority: start them".to_owned(),
             ]);
         }
         self.ask_witnesses(&dead);
         let needed = (all / 2 + 1 - answering) as u64;
         self.add_line(format!(
-            "{} promoted without a vote; then the other shards elect",
+            "{} promoted without a vote; then the other shards hold elections",
             count_are(needed, "replica")
         ));
         self.add_line(BETTER.to_owned());
@@ -224,14 +224,14 @@ impl ClusterPreflight<'_> {
             let all = picture.shards.len();
             let elects = lost
                 .is_empty()
-                .then(|| format!("{answering} of {all} primaries answer: Redis elects by itself"));
+                .then(|| format!("{answering} of {all} primaries are responding: Redis fails over automatically"));
             self.refuse(lost.into_iter().chain(elects));
             return dead;
         }
         lost.into_iter().for_each(|line| self.add_line(line));
         self.ask_witnesses(&dead);
         let promoted = count_are(dead.len() as u64, "replica");
-        self.add_line(format!("{promoted} promoted by CLUSTER FAILOVER FORCE. {BETTER}"));
+        self.add_line(format!("{promoted} promoted with CLUSTER FAILOVER FORCE. {BETTER}"));
         dead
     }
 
@@ -244,37 +244,37 @@ impl ClusterPreflight<'_> {
         let (address, silent) = (primary.address, format_duration(primary.unreachable_ms().unwrap_or(0)));
         if matches!(primary.presence, NodeReachability::Unreachable(_)) {
             self.refuse([format!(
-                "other nodes of the Redis Cluster have not given {address} up: it may live"
+                "other Redis Cluster nodes have not marked {address} as failed: it may still be alive"
             )]);
         }
         let no_replica = best.is_none().then(|| {
             format!(
-                ": no replica has its data, {} are unserved",
+                ": no replica has its data, leaving {} unserved",
                 count(primary.slots.count(), "slot")
             )
         });
         self.add_line(format!(
-            "shard {shard}: {address} is silent for {silent}{}",
+            "shard {shard}: {address} has been unreachable for {silent}{}",
             no_replica.unwrap_or_default()
         ));
         for (id, replica) in picture.replicas(shard) {
             let lag = match (replica.info(), &primary.last) {
-                (None, _) => "does not answer".to_owned(),
-                (Some(_), None) => "may lack any number of writes: this node never saw the primary".to_owned(),
+                (None, _) => "is not responding".to_owned(),
+                (Some(_), None) => "may be missing any number of writes: this node never reached the primary".to_owned(),
                 (Some(info), Some(last)) if !recovery::is_same_stream(info, &last.instance_info) => format!(
-                    "has {} and another replication id; the primary had {}",
+                    "has {} and a different replication id; the primary had {}",
                     count(info.keys, "key"),
                     last.instance_info.keys
                 ),
                 (Some(info), Some(last)) => {
                     let behind = data_size(last.instance_info.primary_offset.saturating_sub(info.replica_offset));
                     format!(
-                        "is {behind} behind the primary as it was last seen, {} ago",
+                        "lags by {behind} relative to the primary as last seen {} ago",
                         format_duration(picture.at.since(last.at))
                     )
                 }
             };
-            let chosen = if Some(id) == best { ": it takes over" } else { "" };
+            let chosen = if Some(id) == best { ": it will take over" } else { "" };
             self.add_line(format!("  {} {lag}{chosen}", replica.address));
         }
     }
@@ -293,7 +293,7 @@ impl ClusterPreflight<'_> {
         for node in input.state.electorate() {
             voters += 1;
             let Some(missing) = Some(&own).filter(|_| node == me).or(witnesses.of(node, picture.at)) else {
-                self.add_line(format!("node {node} of cfgserver has not said what it sees"));
+                self.add_line(format!("cfgserver node {node} has not reported what it can reach"));
                 continue;
             };
             reports += 1;
@@ -302,22 +302,22 @@ impl ClusterPreflight<'_> {
                 .filter_map(|id| Some(picture.nodes.get(id)?.address.to_string()))
                 .collect();
             if !reached.is_empty() {
-                self.refuse([format!("node {node} of cfgserver reaches {}", reached.join(", "))]);
+                self.refuse([format!("cfgserver node {node} can reach {}", reached.join(", "))]);
             } else if let Some(ms) = dead.iter().filter_map(|id| missing.get(id)).min() {
                 self.add_line(format!(
-                    "node {node} of cfgserver has reached none of them for {}",
+                    "cfgserver node {node} has not reached any of them for {}",
                     format_duration(*ms)
                 ));
                 shortest_ms = shortest_ms.min(*ms);
             }
         }
         if reports <= voters / 2 {
-            self.refuse(["too few nodes of cfgserver have said what they see: try again".to_owned()]);
+            self.refuse(["too few cfgserver nodes have reported what they can reach: try again".to_owned()]);
         }
         if shortest_ms < needed_ms {
             let left = format_duration((needed_ms - shortest_ms).max(1_000));
             self.refuse([format!(
-                "primaries count as dead after twice the cluster-node-timeout: try again in {left}"
+                "primaries are considered dead after twice the cluster-node-timeout: try again in {left}"
             )]);
         }
     }

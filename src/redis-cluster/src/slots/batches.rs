@@ -25,7 +25,7 @@ const BIG_BYTES_MAX: u64 = 100 << 20;
 /// An atomic migration is cancelled when a target that evicts has no room for this much more.
 const RESERVE_BYTES: u64 = 256 << 10;
 /// Valkey migrates atomically as the user of its replicas, and only reports a lost connection if that user may not write.
-const ATOMIC_ADVICE: &str = "If the nodes replicate as a user of their own (masteruser), it needs the permission to write all keys. \
+const ATOMIC_ADVICE: &str = "If the nodes replicate as a dedicated user (masteruser), that user needs permission to write all keys. \
                              Or migrate key by key: reshard --key-by-key, or migrate-key-by-key in the fleet file";
 /// How long slots that another program opened are left to it.
 const OPEN_MS: DurationMs = 2_000;
@@ -70,7 +70,7 @@ pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMov
         return why;
     }
     if input.is_drained(to.address) {
-        return ClusterDecision::Blocked(format!("{} stands on a drained host", to.address));
+        return ClusterDecision::Blocked(format!("{} is on a drained host", to.address));
     }
     let Some((giver, taker)) = from.report().zip(to.report()) else {
         return ClusterDecision::Idle;
@@ -108,7 +108,7 @@ fn not_ready(picture: &RedisClusterSnapshot, node: &ObservedClusterNode) -> Opti
     let address = node.address;
     if !node.report().is_some_and(|answers| answers.info.is_ok) {
         return Some(ClusterDecision::Blocked(format!(
-            "{address} does not serve clients yet"
+            "{address} is not serving clients yet"
         )));
     }
     let mut replicas = node.shard.into_iter().flat_map(|shard| picture.replicas(shard));
@@ -132,7 +132,7 @@ pub(crate) fn continue_batch(input: &ClusterInput<'_>, slots: &SlotWork, batch: 
 
 fn pause(input: &ClusterInput<'_>, batch: &SlotBatch) -> Option<ClusterDecision> {
     let ms = AGAIN_MS << batch.tries.checked_sub(1)?.min(TRIES_MAX - 1);
-    let why = || format!("slots {} are tried again: {}", batch.slots, batch.fault);
+    let why = || format!("retrying slots {}: {}", batch.slots, batch.fault);
     (input.since(batch.at) < ms).then(|| ClusterDecision::Blocked(why()))
 }
 
@@ -146,14 +146,14 @@ fn move_keys(input: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
     }
     if let Some(to) = to.filter(|to| !to.is_up() && !is_known_empty(picture, batch)) {
         return ClusterDecision::Blocked(format!(
-            "{} may have keys of slots {}: start it",
+            "{} may have keys in slots {}: start it",
             to.address, batch.slots
         ));
     }
     let is_urgent = !picture.disputed.is_empty() || !picture.uncovered.is_empty();
     let is_early = input.since(batch.at) < OPEN_MS && batch.tries == 0 && !is_urgent;
     if batch.route.is_none() && (is_early || picture.reachable_nodes().any(|(_, answers)| answers.is_migrating)) {
-        return ClusterDecision::InProgress("another program may still move slots".to_owned());
+        return ClusterDecision::InProgress("another program may still be migrating slots".to_owned());
     }
     pause(input, batch).unwrap_or(ClusterDecision::job(SlotJob::Continue))
 }
@@ -261,7 +261,7 @@ fn watch_migration(
             .filter(|_| is_over)
         else {
             return unrest.map_or_else(
-                || ClusterDecision::InProgress(format!("slots {} are copied", batch.slots)),
+                || ClusterDecision::InProgress(format!("migrating slots {}", batch.slots)),
                 ClusterDecision::Blocked,
             );
         };
@@ -270,7 +270,7 @@ fn watch_migration(
         return ClusterDecision::record_and_order(input.work_with(|slots| slots.batch = Some(batch)), vec![order]);
     }
     let winding_up = listed.iter().find(|(.., one)| one.is_running);
-    if let Some(why) = unrest.or_else(|| Some(format!("{} still takes part in a migration", winding_up?.0.address))) {
+    if let Some(why) = unrest.or_else(|| Some(format!("{} is still involved in a migration", winding_up?.0.address))) {
         return ClusterDecision::Blocked(why);
     }
     let [left, arrived] = [from, to].map(|node| {
@@ -294,7 +294,7 @@ fn watch_migration(
     let batch = with_fault(fault.map_or(&batch.fault, |one| &one.error));
     if batch.tries >= TRIES_MAX {
         let why = format!(
-            "slots {left} did not move to {} in {TRIES_MAX} tries: {}. {ATOMIC_ADVICE}",
+            "slots {left} could not be migrated to {} in {TRIES_MAX} attempts: {}. {ATOMIC_ADVICE}",
             to.address, batch.fault
         );
         return ClusterDecision::record(input.work_with(|slots| {

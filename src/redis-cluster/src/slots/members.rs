@@ -34,7 +34,7 @@ pub(super) fn join(input: &ClusterInput<'_>, joining: &[JoiningNode]) -> Cluster
 fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
     let (picture, address) = (input.snapshot, node.address);
     let Some(own) = input.joining_node(&node.id, node.address) else {
-        return ClusterDecision::Blocked(format!("the new node {address} does not answer"));
+        return ClusterDecision::Blocked(format!("the new node {address} is not responding"));
     };
     let order = |kind| ClusterOrder::new(address, own, kind);
     if !input.has_met(&node.id, node.address) {
@@ -46,7 +46,7 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
             first.map(|(primary, bus_port)| order(OrderKind::Join { primary, bus_port })),
         ));
     }
-    let meets = || ClusterDecision::Blocked(format!("the new node {address} meets the others"));
+    let meets = || ClusterDecision::Blocked(format!("the new node {address} is meeting the other nodes"));
     if !picture.nodes.contains_key(&node.id) || own.view.has_handshake {
         return meets();
     }
@@ -88,9 +88,9 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
             ClusterDecision::Idle
         }
         Role::Replica if own.instance_info.sync_in_progress || own.instance_info.loading => {
-            ClusterDecision::InProgress(format!("the new node {address} copies the data"))
+            ClusterDecision::InProgress(format!("the new node {address} is syncing"))
         }
-        Role::Replica => ClusterDecision::Blocked(format!("the new node {address} waits for its copy")),
+        Role::Replica => ClusterDecision::Blocked(format!("the new node {address} is waiting for its full resync")),
     }
 }
 
@@ -113,7 +113,7 @@ pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
     let (picture, leaving) = (input.snapshot, &slots.plan.leaving);
     let mut retired = input.cluster.work.retired.iter();
     if let Some((_, address)) = retired.find(|(id, _)| leaving.contains_key(id)) {
-        return ClusterDecision::Blocked(format!("{address} is reset once it has no keys that other nodes lack"));
+        return ClusterDecision::Blocked(format!("{address} will be reset once it has no keys that other nodes lack"));
     }
     let (mut work, mut waits) = (input.work(), ClusterDecision::Idle);
     let nodes = leaving

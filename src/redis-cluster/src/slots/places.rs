@@ -40,7 +40,7 @@ struct SpareSelection<'a> {
 pub(super) fn choose(input: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<Vec<JoiningNode>, String> {
     let (mut free, mut faults) = (Vec::new(), Vec::new());
     for address in input.cluster.spares() {
-        let drained = || input.is_drained(address).then(|| "stands on a drained host".to_owned());
+        let drained = || input.is_drained(address).then(|| "is on a drained host".to_owned());
         match (
             spare_blocker(input, address, None).or_else(drained),
             input.outside(address),
@@ -75,7 +75,7 @@ pub(super) fn choose(input: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<V
         let needed = wanted.lacking.len() + wanted.new_shards * (1 + wanted.replicas);
         let hosts: BTreeSet<IpAddr> = free.iter().map(|(address, _)| address.ip).collect();
         format!(
-            "it takes {}, and no host gets two copies of a shard; there are {} on {}{}: add some to spares",
+            "this needs {}, and no host may have two nodes of the same shard; found {} on {}{}: add more to spares",
             count(needed as u64, "spare"),
             free.len(),
             count(hosts.len() as u64, "host"),
@@ -184,7 +184,7 @@ pub(super) fn named_to_leave(input: &ClusterInput<'_>) -> Result<Vec<ShardNumber
         match node.and_then(|(_, node)| node.shard) {
             Some(shard) => shards.push(shard),
             None if has_left => {}
-            None => return Err(format!("{address} in remove-first is in no shard of {}", cluster.name)),
+            None => return Err(format!("{address} in remove-first is not in any shard of {}", cluster.name)),
         }
     }
     Ok(shards)

@@ -139,7 +139,7 @@ impl<'a> SlotPlanner<'a> {
         }
         for (number, id, node) in picture.primaries() {
             let (number, id, address) = (Some(number), id.clone(), node.address);
-            let report = node.report().ok_or_else(|| format!("{address} does not answer"))?;
+            let report = node.report().ok_or_else(|| format!("{address} is not responding"))?;
             self.sides.push(PlannedShard {
                 number,
                 id,
@@ -209,7 +209,7 @@ impl<'a> SlotPlanner<'a> {
                 number: None,
                 id: node.id.clone(),
                 address: node.address,
-                report: answers.ok_or_else(|| format!("{} does not answer", node.address))?,
+                report: answers.ok_or_else(|| format!("{} is not responding", node.address))?,
             });
             owners.leaves.push(false);
         }
@@ -219,8 +219,8 @@ impl<'a> SlotPlanner<'a> {
         self.describe_nodes();
         if shards < 3 && shape.shards.is_some() {
             self.say(
-                "mind",
-                "with fewer than 3 shards, Redis replaces no dead primary".to_owned(),
+                "warning",
+                "with fewer than 3 shards, Redis cannot fail over a dead primary".to_owned(),
             );
         }
         Ok(())
@@ -245,17 +245,17 @@ impl<'a> SlotPlanner<'a> {
         let leaving = plan.leaving.keys().filter_map(|id| picture.nodes.get(id));
         if !plan.leaving.is_empty() {
             let leaving = list(leaving.map(|node| node.address).collect());
-            self.say("leaving", format!("{leaving}: emptied, and spares afterwards"));
+            self.say("leaving", format!("{leaving}: emptied, then kept as spares"));
         }
         let mut leaving = plan.leaving.iter().filter(|(_, after)| after.is_some());
         let migrates = |id| picture.nodes.get(id)?.report()?.settings.allow_replica_migration;
         if leaving.any(|(id, _)| migrates(id) == Some(true)) {
-            let text = "cluster-allow-replica-migration yes: they may first ask another shard for a full resync";
-            self.say("mind", text.to_owned());
+            let text = "cluster-allow-replica-migration yes: they may first request a full resync from another shard";
+            self.say("warning", text.to_owned());
         }
         let joining = Vec::from_iter(plan.joining.iter().map(|node| node.address));
         for warning in join_warnings(self.input, &joining, None) {
-            self.say("mind", warning);
+            self.say("warning", warning);
         }
     }
 
@@ -336,7 +336,7 @@ impl<'a> SlotPlanner<'a> {
             .position(|owner| owner.is_some_and(|owner| owners.leaves[owner]));
         if let Some(slot) = left {
             let why = self.pinned(slot, is_atomic).unwrap_or_default();
-            return Err(format!("a shard cannot give all its slots away: {why}"));
+            return Err(format!("a shard cannot hand over all its slots: {why}"));
         }
         self.collect_moves(&before, &owners.of_slot);
         self.describe_big_keys(is_atomic);
@@ -344,8 +344,8 @@ impl<'a> SlotPlanner<'a> {
         let targets = BTreeSet::from_iter(moves.iter().filter_map(|one| picture.nodes.get(&one.route.to)?.shard));
         let replicas = targets.into_iter().flat_map(|shard| picture.replicas(shard));
         for (_, node) in replicas.filter(|(_, node)| node.last.is_none()) {
-            let risk = "is down, and its release is unknown. If it is older, it may drop these keys when it returns";
-            self.say("mind", format!("{} {risk}", node.address));
+            let risk = "is down, and its version is unknown. If it is older, it may drop these keys when it returns";
+            self.say("warning", format!("{} {risk}", node.address));
         }
         Ok(())
     }
@@ -424,8 +424,8 @@ impl<'a> SlotPlanner<'a> {
             BalanceMetric::Load => ("load", "busiest", "idlest"),
         };
         let then = match (before == after, self.planned.is_balanced) {
-            (true, true) => ": even".to_owned(),
-            (true, false) => ": no slot that can move brings them closer".to_owned(),
+            (true, true) => ": balanced".to_owned(),
+            (true, false) => ": no movable slot would improve the balance".to_owned(),
             (false, _) => format!("; then {} and {}", shown(after.1), shown(after.0)),
         };
         self.say_of_data(
@@ -469,7 +469,7 @@ impl<'a> SlotPlanner<'a> {
         let big = Slots::of(big.filter(|slot| !is_atomic || moving.contains(*slot)));
         let fate = match is_atomic {
             true => "they move too, because the servers move slots atomically",
-            false => "these slots stay, because such a key blocks both nodes while it moves",
+            false => "these slots are not moved, because such a key blocks both nodes during migration",
         };
         if !big.is_empty() {
             let noun = if big.count() == 1 { "slot" } else { "slots" };

@@ -43,7 +43,7 @@ pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
         return ClusterDecision::Blocked(why);
     }
     if input.cluster.work.replacing.is_some() {
-        return ClusterDecision::InProgress("a node is replaced first".to_owned());
+        return ClusterDecision::InProgress("waiting for a node replacement".to_owned());
     }
     if let Some(why) = input.missing_primary() {
         return ClusterDecision::Blocked(why);
@@ -55,9 +55,9 @@ pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
     }
     if picture.others_migrated_ms.is_some_and(|ms| ms < QUIET_MS) {
         return ClusterDecision::Blocked(match picture.open.is_empty() {
-            true => "another program moves slots".to_owned(),
+            true => "another program is migrating slots".to_owned(),
             false => format!(
-                "another program has opened slots {}. If it has ended: cfgserver redis-cluster close {}",
+                "another program has opened slots {}. If it has exited: cfgserver redis-cluster close {}",
                 picture.open,
                 shell::operand(name)
             ),
@@ -78,7 +78,7 @@ pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
 /// Gives all slots to the only node. Shards are added as to any other Redis Cluster.
 fn found(input: &ClusterInput<'_>) -> ClusterDecision {
     let Some((node, answers)) = input.snapshot.reachable_nodes().next() else {
-        return ClusterDecision::Blocked("its first node does not answer".to_owned());
+        return ClusterDecision::Blocked("its first node is not responding".to_owned());
     };
     let is_empty = answers.instance_info.keys == 0 && answers.view.others.is_empty() && !answers.view.knows_slots();
     if is_empty {
@@ -86,7 +86,7 @@ fn found(input: &ClusterInput<'_>) -> ClusterDecision {
     }
     ClusterDecision::record(input.work_with(|slots| match input.snapshot.uncovered.is_empty() {
         true => slots.goal = SlotGoal::Shape,
-        false => slots.fail(format!("{} is not empty any more", node.address)),
+        false => slots.fail(format!("{} is no longer empty", node.address)),
     }))
 }
 
@@ -103,7 +103,7 @@ pub fn adopt_slot_plan(input: &ClusterInput<'_>, planned: PlannedSlots) -> Clust
     if !planned.refused.is_empty() && !is_once {
         slots.fail(planned.refused.join("; "));
     } else if is_late && changes_nodes {
-        slots.fail(format!("{ROUNDS_MAX} plans have not led there"));
+        slots.fail(format!("the target was not reached after {ROUNDS_MAX} plans"));
     } else if planned.plan.is_empty() || is_late || is_once {
         let Some((_, why)) = slots.pinned.clone().filter(|_| !planned.is_balanced) else {
             return work;

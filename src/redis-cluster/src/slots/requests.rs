@@ -45,7 +45,7 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     let lost = input.snapshot.uncovered.without(&slots);
     if !lost.is_empty() {
         check.add_line(format!(
-            "slots {lost} have no owner and no keys: CLUSTER ADDSLOTS gives them one"
+            "slots {lost} have no owner and no keys: assign them with CLUSTER ADDSLOTS"
         ));
     }
     if slots.is_empty() {
@@ -55,7 +55,7 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     let is_busy = work.is_some_and(|work| work.batch.is_some());
     let busy = is_busy.then(|| {
         format!(
-            "slots of {name} are on their way: cfgserver changes cancel {} closes them",
+            "slots of {name} are being migrated: cfgserver changes cancel {} closes them",
             shell::operand(name)
         )
     });
@@ -80,7 +80,7 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
         }
         _ if found.conflicts.is_empty() => {}
         Some(keep) => check.add_line(format!(
-            "Of these keys, the copies on {keep} stay; the others are deleted."
+            "For these keys, the copies on {keep} are kept and the others are deleted."
         )),
         None => check.add_line(format!(
             "Their slots stay open until one copy of each is deleted, or: cfgserver redis-cluster close {}",

@@ -44,7 +44,7 @@ pub fn format_blocker<'a>(
         } else {
             format!(", a replica of {to},")
         };
-        Some(format!("{address}{role} cannot take keys: it {}", blockers.first()?))
+        Some(format!("{address}{role} cannot accept keys: it {}", blockers.first()?))
     })
 }
 
@@ -61,11 +61,11 @@ pub fn memory_blocker(address: Address, target: &InstanceInfo, bytes: u64) -> Op
     let free = free_memory(target).filter(|free| *free < bytes / 10 * ROOM_TENTHS)?;
     let (free, bytes) = (data_size(free), data_size(bytes));
     Some(format!(
-        "{address} has {free} of its maxmemory free: too little for {bytes} and their buffers"
+        "{address} has only {free} free below maxmemory: not enough for {bytes} plus buffers"
     ))
 }
 
 /// Returns why a migration must stop: its target has evicted keys since `before`.
 pub fn eviction_blocker(address: Address, before: u64, target: &InstanceInfo) -> Option<String> {
-    (target.evicted_keys > before).then(|| format!("{address} has reached its maxmemory, and evicts keys"))
+    (target.evicted_keys > before).then(|| format!("{address} has reached its maxmemory and is evicting keys"))
 }

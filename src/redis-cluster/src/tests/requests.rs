@@ -77,46 +77,46 @@ pub(super) fn lose_majority(bench: &mut MockCluster) {
 #[rustfmt::skip]
 const PROMOTE_4: &[ClusterTestCase] = &[
     ("a replica", |_| {}, "ok: shard 1: the primary moves from h1:7001 to h2:7004;.."),
-    ("a primary", |b| b.promote(4, 1), "nothing: h2:7004 is the primary of shard 1 already"),
-    ("too soon", |b| { b.promote(4, 1); b.promote(1, 4) }, "ok: ..the move waits until 01:00:08 UTC.."),
-    ("no node", |b| b.forget(4), "refused: h2:7004 is in no shard of carts"),
-    ("other work", |b| _ = ask(b, &ClusterAction::Promote(at(5))), "refused: other work is under way in carts.."),
+    ("a primary", |b| b.promote(4, 1), "nothing: h2:7004 is already the primary of shard 1"),
+    ("too soon", |b| { b.promote(4, 1); b.promote(1, 4) }, "ok: ..the switchover waits until 01:00:08 UTC.."),
+    ("no node", |b| b.forget(4), "refused: h2:7004 is not in any shard of carts"),
+    ("other work", |b| _ = ask(b, &ClusterAction::Promote(at(5))), "refused: another operation is in progress in carts.."),
     ("its primary is dead", unelected, "refused: the primary of shard 1 is down: ..cfgserver redis-cluster promote h2:7004 --force"),
-    ("a newer release", |b| b.info(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not follow.."),
+    ("a newer release", |b| b.info(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not replicate from.."),
     ("all reasons at once", |b| { b.switch(PlannedWorkMode::Paused); b.kill(2); b.info(4).loading = true },
-        "refused: planned work is paused..; h2:7002, the primary of shard 2, does not answer; h2:7004 is not in sync.."),
+        "refused: planned work is paused..; h2:7002, the primary of shard 2, is not responding; h2:7004 is not in sync.."),
 ];
 
 #[rustfmt::skip]
 const REPLACE_1_BY_8: &[ClusterTestCase] = &[
-    ("a primary", |_| {}, "ok: shard 1: the primary moves to h2:7004 first; shard 1: h4:7008 (empty) copies..becomes a spare"),
-    ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: shard 1: h4:7008 (empty) copies..forget h1:7001"),
-    ("without a replica", |b| b.forget(4), "refused: h1:7001 is a primary, and cannot move: it has no replica"),
-    ("a dead primary", |b| b.kill(1), "refused: ..h1:7001 is a primary, and cannot move.."),
+    ("a primary", |_| {}, "ok: shard 1: the primary moves to h2:7004 first; shard 1: h4:7008 (empty) syncs..becomes a spare"),
+    ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: shard 1: h4:7008 (empty) syncs..forget h1:7001"),
+    ("without a replica", |b| b.forget(4), "refused: h1:7001 is a primary, and no switchover is possible: it has no replica"),
+    ("a dead primary", |b| b.kill(1), "refused: ..h1:7001 is a primary, and no switchover is possible.."),
     ("a spare with keys", |b| b.info(8).keys = 1, "refused: h4:7008 has 1 key"),
-    ("a drained spare", |b| b.drain(4), "refused: h4:7008 stands on a drained host"),
-    ("an incomplete picture", |b| b.refuse(5), "refused: nothing is known of h3:7005"),
+    ("a drained spare", |b| b.drain(4), "refused: h4:7008 is on a drained host"),
+    ("an incomplete picture", |b| b.refuse(5), "refused: the state of h3:7005 is unknown"),
 ];
 
 #[rustfmt::skip]
 const TAKEOVER: &[ClusterTestCase] = &[
-    ("all is well", |_| {}, "refused: 3 of 3 primaries answer: Redis elects by itself"),
-    ("one is dead", |b| b.kill(1), "refused: 2 of 3 primaries answer: Redis elects by itself"),
-    ("its replica is not elected", unelected, "ok: ..1 replica is promoted by CLUSTER FAILOVER FORCE.."),
+    ("all is well", |_| {}, "refused: 3 of 3 primaries are responding: Redis fails over automatically"),
+    ("one is dead", |b| b.kill(1), "refused: 2 of 3 primaries are responding: Redis fails over automatically"),
+    ("its replica is not elected", unelected, "ok: ..1 replica is promoted with CLUSTER FAILOVER FORCE.."),
     ("its replica is dead", lose_shard, "refused: shard 1 has no primary: ..cfgserver redis-cluster abandon h1:7001"),
     ("a host name does not resolve", |b| super::unresolved(b, 3), "refused: a node announces the host name redis-3.."),
     ("two are dead", lose_majority,
-        "ok: 2 of 3 primaries are dead..h2:7004 is ..behind..it takes over..node 3 of cfgserver..1 replica is promoted without a vote..Starting the dead nodes is better.."),
-    ("not for long", kill_two, "refused: primaries count as dead after twice the cluster-node-timeout.."),
-    ("neighbours reach one", |b| { lose_majority(b); b.revive(2); b.cut(2) }, "refused: ..have not given h2:7002 up: it may live"),
-    ("one has no replica", |b| { lose_majority(b); b.kill(4) }, "ok: ..no replica has its data..5000 slots are unserved.."),
+        "ok: 2 of 3 primaries are dead..h2:7004 lags by ..it will take over..cfgserver node 3..1 replica is promoted without a vote..Prefer restarting the dead nodes.."),
+    ("not for long", kill_two, "refused: primaries are considered dead after twice the cluster-node-timeout.."),
+    ("neighbours reach one", |b| { lose_majority(b); b.revive(2); b.cut(2) }, "refused: ..have not marked h2:7002 as failed: it may still be alive"),
+    ("one has no replica", |b| { lose_majority(b); b.kill(4) }, "ok: ..no replica has its data..5000 slots unserved.."),
     ("none has", |b| { lose_majority(b); b.kill(4); b.kill(5) }, "refused: too few of the dead primaries have a replica.."),
     ("replicas that are back empty",
         |b| { lose_majority(b); for node in [4, 5] { let info = b.info(node); (info.keys, info.primary_link_down_ms) = (0, None) } },
         "refused: too few of the dead primaries have a replica.."),
-    ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "refused: no node of carts answers.."),
+    ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "refused: no node of carts is responding.."),
     ("paused", |b| { lose_majority(b); b.switch(PlannedWorkMode::Paused) }, "refused: planned work is paused.."),
-    ("new addresses", |b| (1..=6).for_each(|node| b.readdress(node)), "ok: 6 nodes with new addresses are introduced to each other"),
+    ("new addresses", |b| (1..=6).for_each(|node| b.readdress(node)), "ok: 6 nodes with new addresses will be introduced to each other"),
 ];
 
 #[test]
@@ -140,9 +140,9 @@ fn takeover_needs_a_lost_majority() {
 #[test]
 fn takeover_needs_the_word_of_other_nodes_of_cfgserver() {
     let cases: [(&[&[u8]], &str); 3] = [
-        (&[], "refused: too few nodes of cfgserver have said what they see.."),
-        (&[&[1, 2]], "ok: ..node 3 of cfgserver has not said what it sees.."),
-        (&[&[1, 2], &[1]], "refused: node 3 of cfgserver reaches h2:7002"),
+        (&[], "refused: too few cfgserver nodes have reported what they can reach.."),
+        (&[&[1, 2]], "ok: ..cfgserver node 3 has not reported what it can reach.."),
+        (&[&[1, 2], &[1]], "refused: cfgserver node 3 can reach h2:7002"),
     ];
     for (reports, expected) in cases {
         let action = ClusterAction::Takeover { at: BTreeSet::new() };
@@ -156,11 +156,11 @@ fn takeover_needs_the_word_of_other_nodes_of_cfgserver() {
 #[rustfmt::skip]
 fn only_a_shard_without_any_copy_is_abandoned() {
     let cases: &[ClusterTestCase] = &[
-        ("both nodes are dead", lose_shard, "ok: ..ALL KEYS of its 5000 slots are given up..h2:7002 serves them empty.."),
-        ("it runs", |_| {}, "refused: h1:7001 is no dead primary"),
+        ("both nodes are dead", lose_shard, "ok: ..ALL KEYS in its 5000 slots will be lost..h2:7002 takes over the empty slots.."),
+        ("it runs", |_| {}, "refused: h1:7001 is not a dead primary"),
         ("a replica has the data", unelected, "refused: ..cfgserver redis-cluster promote h2:7004 --force"),
         ("a replica cannot be read", |b| { unelected(b); b.refuse(4) }, "refused: h2:7004 may have the data.."),
-        ("only cfgserver misses it", |b| { lose_shard(b); b.revive(1); b.cut(1) }, "refused: ..it may live"),
+        ("only cfgserver misses it", |b| { lose_shard(b); b.revive(1); b.cut(1) }, "refused: ..it may still be alive"),
     ];
     check(cases, |bench| ask(bench, &ClusterAction::Abandon(at(1))));
 }
@@ -169,16 +169,16 @@ fn only_a_shard_without_any_copy_is_abandoned() {
 #[rustfmt::skip]
 fn only_nodes_without_needed_data_are_forgotten() {
     let cases: &[ClusterTestCase] = &[
-        ("dead before the import", dead_before_import, "ok: h1:7001, in no shard, is forgotten.."),
-        ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: h1:7001, a replica of shard 1, is forgotten.."),
-        ("it runs", |_| {}, "refused: h1:7001 runs, and has a shard or keys.."),
+        ("dead before the import", dead_before_import, "ok: h1:7001, not in any shard, will be forgotten.."),
+        ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: h1:7001, a replica of shard 1, will be forgotten.."),
+        ("it runs", |_| {}, "refused: h1:7001 is running and has a shard or keys.."),
         ("it has slots", lose_shard, "refused: h1:7001 may have the last copy of shard 1.."),
     ];
     check(cases, |bench| ask(bench, &ClusterAction::Forget(Some(at(1)))));
     let cases: &[ClusterTestCase] = &[
         ("none", |_| {}, "nothing: carts has no such node to forget"),
         ("the replica of a lost shard", lose_shard, "nothing: ..h2:7004 may have the last copy of shard 1.."),
-        ("without an address", |b| { b.wipe(4); b.set_record([1]) }, "ok: node #4, which has no address, is forgotten"),
+        ("without an address", |b| { b.wipe(4); b.set_record([1]) }, "ok: node #4, which has no address, will be forgotten"),
     ];
     check(cases, |bench| ask(bench, &ClusterAction::Forget(None)));
 }
@@ -203,7 +203,7 @@ fn a_spare_is_released_where_it_is_recorded() {
 fn a_forced_promotion_needs_a_replica_with_data_and_a_majority() {
     let cases: &[ClusterTestCase] = &[
         ("its primary runs", |_| {}, "ok: ..no write is lost"),
-        ("its primary is dead", unelected, "ok: shard 1: h1:7001 is silent for 4 s; ..h2:7004 is promoted by CLUSTER FAILOVER FORCE.."),
+        ("its primary is dead", unelected, "ok: shard 1: h1:7001 has been unreachable for 4 s; ..h2:7004 will be promoted with CLUSTER FAILOVER FORCE.."),
         ("and it is empty", |b| { unelected(b); b.info(4).keys = 0 }, "refused: ..cfgserver redis-cluster abandon h1:7001"),
         ("it has copied an empty instance", |b| { unelected(b); let info = b.info(4); (info.keys, info.primary_link_down_ms) = (0, Some(0)); info.lineage.as_mut().unwrap().replid = "other".into() }, "refused: ..cfgserver redis-cluster abandon h1:7001"),
         ("most primaries are dead", lose_majority, "refused: most primaries are dead: cfgserver redis-cluster takeover carts"),

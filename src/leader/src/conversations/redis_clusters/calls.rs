@@ -116,10 +116,10 @@ pub(super) fn refused(address: Address, command: &str, why: &str) -> SlotJobErro
     ];
     // MIGRATE repeats the refusal of the other node.
     let own = why.split_once("replied with error: ").map_or(why, |(_, own)| own);
-    let text = format!("{address} refuses {command}: {}", with_rename_hint(why));
+    let text = format!("{address} refused {command}: {}", with_rename_hint(why));
     match own.split(' ').next().unwrap_or_default() {
         "NOPERM" => {
-            SlotJobError::Fault(text + " (the manual on Redis Clusters lists the permissions for moving slots)")
+            SlotJobError::Fault(text + " (see the Redis Cluster manual for the permissions that slot migration needs)")
         }
         "OOM" => SlotJobError::TurnBack(text),
         code if PASSING.contains(&code) => SlotJobError::Later(text),

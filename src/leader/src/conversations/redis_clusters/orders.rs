@@ -67,8 +67,8 @@ impl StepOrders<'_> {
             let (name, address, what) = (&self.cluster.name, order.address, &order.kind);
             let done = self.give_one(order).await;
             match &done {
-                Ok(()) => info!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, "order given"),
-                Err(error) => warn!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, error, "order failed"),
+                Ok(()) => info!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, "command sent"),
+                Err(error) => warn!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, error, "command failed"),
             }
             (address, done.err().map(|error| format!("{what} at {address} failed: {error}")))
         });
@@ -123,7 +123,7 @@ impl StepOrders<'_> {
             let words = of_words(kind.args());
             if let Err(OrderError::Refused(error)) = self.send(&ClusterOrder { kind, ..order.clone() }, &[words]).await
             {
-                warn!(target: "cfgserver::control", address = %order.address, error, "its files may still have former keys");
+                warn!(target: "cfgserver::control", address = %order.address, error, "the node's data files may still contain old keys");
             }
         }
     }
@@ -151,7 +151,7 @@ impl StepOrders<'_> {
                 .filter_map(Reply::as_text)
                 .flat_map(|text| info_fields(text.as_bytes()));
             if !fields.any(|field| field == ("cluster_known_nodes", "1")) {
-                return Err(OrderError::Refused("it knows other nodes by now".to_owned()));
+                return Err(OrderError::Refused("it now knows other nodes".to_owned()));
             }
         }
         let sent = fence.configure(connection.as_mut(), requests).await;

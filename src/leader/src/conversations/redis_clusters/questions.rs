@@ -306,10 +306,10 @@ async fn ask_node(
 fn no_answer(error: &OrderError) -> NodePollError {
     match error {
         OrderError::Link(LinkError::Auth(_) | LinkError::Certificate(_)) => {
-            NodePollError::Unreadable(format!("refuses the login: {error}").into())
+            NodePollError::Unreadable(format!("rejects the credentials: {error}").into())
         }
         OrderError::Link(LinkError::Protocol(_) | LinkError::OwnWant(_)) | OrderError::Full => {
-            NodePollError::Unreadable(format!("cannot be asked: {error}").into())
+            NodePollError::Unreadable(format!("cannot be queried: {error}").into())
         }
         _ => NodePollError::Missing(format!("does not answer: {error}").into()),
     }
@@ -320,25 +320,25 @@ fn read(replies: &[Reply], at: Instant) -> NodeReplies {
     let unreadable = |why: String| NodePollError::Unreadable(why.into());
     let text = |place: usize, command: &str, right: &str| match replies.get(place) {
         Some(Reply::Error(why)) if why.starts_with("NOPERM") => Err(unreadable(format!(
-            "refuses {command}: allow the user of the nodes {right} there"
+            "refuses {command}: grant {right} to cfgserver's user there"
         ))),
         Some(Reply::Error(why)) if why.starts_with("NOAUTH") => Err(unreadable(
-            "asks for a login: set auth-pass in its section of the fleet file".to_owned(),
+            "requires authentication: set auth-pass in its section of the fleet file".to_owned(),
         )),
         Some(Reply::Error(why)) => Err(unreadable(format!("refuses {command}: {}", with_rename_hint(why)))),
         reply => reply
             .and_then(Reply::as_text)
-            .ok_or_else(|| unreadable(format!("replies no text to {command}"))),
+            .ok_or_else(|| unreadable(format!("returned a non-text reply to {command}"))),
     };
     let info_text = text(0, "INFO", "+info")?;
     let facts = read_info(replies.first()).map_err(|error| unreadable(error.to_string()))?;
     if !facts.cluster_enabled {
         return Err(NodePollError::Missing(
-            "is no node of a Redis Cluster: it lacks cluster-enabled yes".into(),
+            "is not a Redis Cluster node: cluster-enabled is not set to yes".into(),
         ));
     }
     let info = parse_cluster_info(text(1, "CLUSTER INFO", "+cluster")?);
-    let info = info.ok_or_else(|| unreadable("its reply to CLUSTER INFO cannot be read".to_owned()))?;
+    let info = info.ok_or_else(|| unreadable("returned an invalid reply to CLUSTER INFO".to_owned()))?;
     let view = parse_cluster_nodes(text(2, "CLUSTER NODES", "+cluster")?);
     let (settings, migrations) = (
         replies.get(4..).unwrap_or_default(),

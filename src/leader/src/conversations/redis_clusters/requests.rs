@@ -63,7 +63,7 @@ pub(crate) async fn request(
         let name = name.clone();
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::RedisCluster { name, change }).await? {
             let (action, reason) = (&request.action, &request.reason);
-            info!(target: "cfgserver::control", revision, redis_cluster = plan.name, ?action, reason, "work begins");
+            info!(target: "cfgserver::control", revision, redis_cluster = plan.name, ?action, reason, "operation started");
             return WriteReply::document(&plan);
         }
     }

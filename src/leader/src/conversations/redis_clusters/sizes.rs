@@ -59,7 +59,7 @@ pub(super) async fn measure(
         };
         if by == BalanceMetric::Load && !sizes.values().any(|size| size.cpu_us.is_some()) {
             return Err(SlotJobError::Fault(format!(
-                "{address} does not measure the load of its slots: that takes Redis 8.2 or Valkey 8 with cluster-slot-stats-enabled yes"
+                "{address} does not measure per-slot load: this requires Redis 8.2 or Valkey 8 with cluster-slot-stats-enabled yes"
             )));
         }
         let mut recent = SlotSizes::new();

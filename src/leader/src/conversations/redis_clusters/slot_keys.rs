@@ -91,7 +91,7 @@ impl SlotRun<'_> {
                 Some(own) if own == code => continue,
                 Some(_) => {
                     return Err(SlotJobError::Fault(format!(
-                        "{giver} and {taker} have different code in the library {name}"
+                        "{giver} and {taker} have different code for library {name}"
                     )));
                 }
                 None => self.asked_at = self.calls.context.now(),
@@ -141,7 +141,7 @@ impl SlotRun<'_> {
     fn big_key(&self, part: SlotPart, keys: &[(Bytes, u64)]) -> Option<String> {
         let (key, bytes) = keys.iter().find(|(_, bytes)| *bytes > big_key_bytes(self.picture))?;
         let (key, size) = (named_key(key, part), data_size(*bytes));
-        Some(format!("{key} has {size}, and would block both nodes"))
+        Some(format!("{key} is {size} and would block both nodes"))
     }
 
     fn with_big_keys(&self) -> PinnedSlots {
@@ -202,7 +202,7 @@ impl SlotRun<'_> {
             let counts = count_keys(self.calls, *address, slots).await?;
             if let Some(slot) = counts.slots().first() {
                 let keys = count(counts.of_slot(slot), "key");
-                let why = format!("{address} has {keys} of slot {slot}, which it does not own");
+                let why = format!("{address} has {keys} in slot {slot}, which it does not own");
                 return Ok(Some((counts.slots(), why)));
             }
         }
@@ -335,7 +335,7 @@ impl SlotRun<'_> {
         let doubles = std::mem::take(&mut self.doubles);
         if doubles.len() >= listed.clamp(1, DOUBLES_MAX) {
             let why = format!(
-                "{} is on two nodes, with different values",
+                "{} exists on two nodes with different values",
                 named_key(&doubles[0], part)
             );
             self.stuck.insert(part.0, why);

@@ -105,7 +105,7 @@ impl<'a> SlotRun<'a> {
             Err(SlotJobError::Fault(why)) => (why, false),
             Err(SlotJobError::TurnBack(why)) => (why, true),
         };
-        warn!(target: "cfgserver::control", redis_cluster = %self.cluster.name, error = why, "slots do not move");
+        warn!(target: "cfgserver::control", redis_cluster = %self.cluster.name, error = why, "slot migration failed");
         let now = context.state().times(context.times()).log;
         let note = |slots: &mut SlotWork| match &slots.batch {
             None => slots.fail(why),
@@ -160,7 +160,7 @@ impl<'a> SlotRun<'a> {
             timeout: limit,
         };
         let sent = self.calls.order((address, self.term), fence, requests).await;
-        sent.map_err(|error| SlotJobError::Later(format!("{address} has not taken an order: {error}")))
+        sent.map_err(|error| SlotJobError::Later(format!("{address} did not accept a command: {error}")))
     }
 
     async fn plan(&mut self) -> Result<(), SlotJobError> {
@@ -180,7 +180,7 @@ impl<'a> SlotRun<'a> {
         };
         let planned = plan_slots(&input, slots, &sizes);
         let plan = planned.lines.join("; ");
-        info!(target: "cfgserver::control", redis_cluster = %self.cluster.name, %goal, plan, "slots are planned");
+        info!(target: "cfgserver::control", redis_cluster = %self.cluster.name, %goal, plan, "slot migration planned");
         let work = Box::new(adopt_slot_plan(&input, planned));
         commit_work(context, &self.cluster, work)
             .await
@@ -259,7 +259,7 @@ impl<'a> SlotRun<'a> {
                 SlotStep::Take(words) => takes.extend(words.iter().map(with_slot)),
                 SlotStep::Tell(words) => tells.extend(words.iter().map(with_slot)),
                 SlotStep::Carry { from, to } => carries.push((*slot, *from, *to)),
-                SlotStep::Lost => _ = self.stuck.insert(*slot, format!("no node is named for slot {slot}")),
+                SlotStep::Lost => _ = self.stuck.insert(*slot, format!("no owner can be determined for slot {slot}")),
                 SlotStep::Closed(_) => {}
             }
         }
@@ -268,7 +268,7 @@ impl<'a> SlotRun<'a> {
         }
         if !takes.is_empty() && marks.is_empty() && !views.share_epoch {
             return Err(SlotJobError::Later(
-                "an election is open: the nodes have different epochs".to_owned(),
+                "an election is in progress: the nodes have different epochs".to_owned(),
             ));
         }
         match [marks, takes, tells].into_iter().find(|words| !words.is_empty()) {
@@ -331,7 +331,7 @@ impl<'a> SlotRun<'a> {
         }
         let owners = owners.into_iter().map(|(owner, slots)| (owner, Slots::of(slots)));
         let fault = self.verify(&owners.collect()).await?;
-        info!(target: "cfgserver::control", redis_cluster = %name, %slots, arrived = arrived.count(), "slots are closed");
+        info!(target: "cfgserver::control", redis_cluster = %name, %slots, arrived = arrived.count(), "slots closed");
         let open = Slots::of(self.stuck.keys().copied());
         let stuck = self.stuck.pop_first();
         self.commit(|work| {

@@ -84,7 +84,7 @@ impl SlotRun<'_> {
                 let left = count_keys(self.calls, source, slots).await?;
                 if left.total() > 0 {
                     let keys = count(left.total(), "key");
-                    return Ok(Some(format!("{source} still has {keys} of slots {}", left.slots())));
+                    return Ok(Some(format!("{source} still has {keys} in slots {}", left.slots())));
                 }
             }
             let moved = match progress.moved.entry(owner) {
@@ -98,8 +98,8 @@ impl SlotRun<'_> {
                     && let Some(MissingKeys { actual, expected }) = self.compare((owner, moved), replica, slots).await?
                 {
                     return Ok(Some(format!(
-                        "{replica}, a replica of {owner}, has only {actual} of the {expected} keys of slots {slots}, and a \
-                         failover would lose the others: cfgserver redis-cluster replace {replica}"
+                        "{replica}, a replica of {owner}, has only {actual} of the {expected} keys in slots {slots}, so a failover would \
+                         lose the rest: cfgserver redis-cluster replace {replica}"
                     )));
                 }
             }

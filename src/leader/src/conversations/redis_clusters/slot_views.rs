@@ -102,7 +102,7 @@ impl<'a> Primaries<'a> {
             let epoch = parse_cluster_info(info.as_text()?)?.current_epoch;
             Some((epoch, parse_cluster_nodes(view.as_text()?).ok()?))
         };
-        let why = || replies.iter().find_map(refusal).unwrap_or("its reply cannot be read");
+        let why = || replies.iter().find_map(refusal).unwrap_or("invalid reply");
         let (epoch, view) = read().ok_or_else(|| refused(address, "CLUSTER", why()))?;
         // An owner that was not asked may have keys. Whether a dead one of other slots matters is decided before the job.
         let is_lost = |id, owned: &Slots| {
@@ -117,7 +117,7 @@ impl<'a> Primaries<'a> {
         });
         match view.id == known.view.id && view.own.primary.is_none() && !has_stranger {
             true => Ok((counts, epoch, view)),
-            false => Err(SlotJobError::Later(format!("{address} has seen a change of roles"))),
+            false => Err(SlotJobError::Later(format!("{address} reports a role change"))),
         }
     }
 
@@ -200,8 +200,8 @@ fn shown(bytes: &[u8]) -> String {
 
 pub(super) fn named_key(key: &[u8], (slot, database): SlotPart) -> String {
     match database {
-        0 => format!("key {} of slot {slot}", shown(key)),
-        _ => format!("key {} of slot {slot} in database {database}", shown(key)),
+        0 => format!("key {} in slot {slot}", shown(key)),
+        _ => format!("key {} in slot {slot} of database {database}", shown(key)),
     }
 }
 
@@ -223,8 +223,8 @@ pub(super) async fn describe_open(
                 .map(|(address, keys)| format!("{} on {address}", count(*keys, "key")));
             let keys = Some(Vec::from_iter(keys).join(", ")).filter(|keys| !keys.is_empty());
             let fate = match eventual_owner(nodes) {
-                Some(owner) => format!("it is closed at {}", primaries.nodes[owner].0),
-                None => "no node is named for it".to_owned(),
+                Some(owner) => format!("will be assigned to {}", primaries.nodes[owner].0),
+                None => "no owner can be determined".to_owned(),
             };
             found
                 .lines

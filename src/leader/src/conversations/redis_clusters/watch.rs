@@ -262,7 +262,7 @@ impl ClusterWatch {
             let given = || {
                 last.orders
                     .first()
-                    .map(|order| format!("{} was told {}", order.address, order.kind))
+                    .map(|order| format!("command sent to {}: {}", order.address, order.kind))
             };
             return Err(last.fault.clone().or_else(given).unwrap_or_default());
         }

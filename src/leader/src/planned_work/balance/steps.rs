@@ -52,8 +52,8 @@ impl PlannedRow for BalanceRow {
     fn line(&self, wall: Timestamp) -> String {
         let (left, end) = (count(self.left, "primary"), until(self.until_ms, wall));
         let what = match self.region.as_str() {
-            "" => "primaries are spread".to_owned(),
-            region => format!("primaries move to region {region}"),
+            "" => "rebalancing primaries".to_owned(),
+            region => format!("moving primaries to region {region}"),
         };
         let line = format!("{what}: {left} left to move, {end}");
         if self.reason.is_empty() {
@@ -117,7 +117,7 @@ impl PlannedWorkReconciler {
                     reasons.add(&group.name, why);
                 }
             } else if PlacementGoal::highest_priority(fleet.state, group) != Some(PlacementGoal::Spread(wish.to)) {
-                reasons.add(&group.name, "other planned work comes first");
+                reasons.add(&group.name, "waiting for another maintenance operation");
             } else if may_move {
                 let seen = fleet.seen.sightings(group.id);
                 match PlacementGoal::Spread(wish.to).destination(fleet.view(group, &seen).with_user_check(fleet.seen)) {

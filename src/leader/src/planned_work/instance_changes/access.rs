@@ -181,11 +181,11 @@ impl AccessConfig {
     pub fn differs_from(&self, primary: &Self, address: Address) -> Option<String> {
         match (self.requires_auth, primary.requires_auth) {
             (false, true) => Some(format!(
-                "it lets everybody in, and the primary {address} asks for a login: set requirepass in its configuration file, and by \
+                "it requires no authentication, but the primary {address} does: set requirepass in its configuration file and with \
                  CONFIG SET"
             )),
             (true, false) => Some(format!(
-                "it asks for a login, and the primary {address} does not: CONFIG SET requirepass \"\" there"
+                "it requires authentication, but the primary {address} does not: run CONFIG SET requirepass \"\" on it"
             )),
             _ => None,
         }
@@ -254,7 +254,7 @@ pub(super) fn admission<'a>(
         (true, Some(password)) => requests.push(set("requirepass", password)),
         (true, None) if primary.users.is_some() => {}
         (true, None) if primary.password.is_none() => faults.push(format!(
-            "the nodes may not read the password of the primary {address}: allow their user {CONFIG_RIGHTS} there"
+            "cfgserver is not allowed to read the password of the primary {address}: grant {CONFIG_RIGHTS} to its user there"
         )),
         (true, None) => {}
     }
@@ -262,8 +262,7 @@ pub(super) fn admission<'a>(
         && let Some(refusal) = &newcomer.refuses_settings
     {
         faults.push(format!(
-            "it cannot get the password of the group: {refusal}: allow the user of the nodes {CONFIG_RIGHTS} there, or set \
-             requirepass"
+            "the group's password cannot be set on it: {refusal}: grant {CONFIG_RIGHTS} to cfgserver's user there, or set requirepass"
         ));
     }
     let differs = |(name, text): &(&String, &String)| {
@@ -276,22 +275,21 @@ pub(super) fn admission<'a>(
     if let Some(refusal) = newcomer.refuses_users.as_ref().filter(|_| !users.is_empty()) {
         let names: Vec<&str> = users.iter().map(|(name, _)| name.as_str()).collect();
         faults.push(format!(
-            "it lacks users of the primary {address} ({}): {refusal}: allow the user of the nodes {USER_RIGHTS} there, or set \
-             them up",
+            "it lacks users of the primary {address} ({}): {refusal}: grant {USER_RIGHTS} to cfgserver's user there, or create the users",
             names.join(", ")
         ));
     }
     if let Some(refusal) = &newcomer.refuses_replicas {
         let user = primary.replica_user.as_deref().unwrap_or_default();
         faults.push(format!(
-            "it refuses the user {user}, by which replicas log in ({refusal}): create it there, as on the primary {address}"
+            "it rejects the replication user {user} ({refusal}): create that user there, as on the primary {address}"
         ));
     }
     let has_source = group.has_replicas || primary.replica_login(group).is_some();
     let is_unread = primary.replica_password.is_none();
     if !has_source && !is_unread && newcomer.replica_password.as_ref().is_none_or(Password::is_none) {
         faults.push(format!(
-            "the nodes do not know how replicas log in at the primary {address}: set masteruser and masterauth there"
+            "cfgserver does not know the replication credentials for the primary {address}: set masteruser and masterauth there"
         ));
     }
     if !faults.is_empty() {
@@ -317,15 +315,15 @@ fn tls_faults(group: JoinTarget<'_>, primary: &AccessConfig, newcomer: &AccessCo
         .unwrap_or(group.config.tls);
     if newcomer.replicates_by_tls.is_some_and(|by_tls| by_tls != uses_tls) {
         let (does, value) = match uses_tls {
-            true => ("replicates without TLS, and the group uses it", "yes"),
-            false => ("replicates by TLS, and the group does not use it", "no"),
+            true => ("replicates without TLS, but the group uses TLS", "yes"),
+            false => ("replicates over TLS, but the group does not", "no"),
         };
-        faults.push(format!("it {does}: CONFIG SET tls-replication {value} there"));
+        faults.push(format!("it {does}: run CONFIG SET tls-replication {value} on it"));
     }
     if let (Some(port @ 1..), Some(0)) = (primary.tls_port, newcomer.tls_port) {
         let address = group.primary;
         faults.push(format!(
-            "it has no port for TLS, and the primary {address} has {port}: set tls-port there"
+            "it has no TLS port, but the primary {address} has {port}: set tls-port on it"
         ));
     }
     faults

@@ -151,7 +151,7 @@ pub fn check_members(
         ));
     } else if hosts(wanted.iter()) < hosts(group.members.keys()).min(wanted.len()) {
         let hosts = count(hosts(wanted.iter()) as u64, "host");
-        lines.push(format!("{} would stand on {hosts}: fewer than now", group.name));
+        lines.push(format!("{} would be on only {hosts}, fewer than now", group.name));
     }
     if lines.is_empty() {
         return Ok(new);
@@ -187,7 +187,7 @@ fn faults(
     } = match found {
         Some(Ok(found)) => found,
         Some(Err(error)) => return Err(unasked(group, error).into()),
-        None => return Err("it was not asked".to_owned().into()),
+        None => return Err("it was not queried".to_owned().into()),
     };
     let mut faults = Vec::new();
     if info.loading {
@@ -203,7 +203,7 @@ fn faults(
     if info.keys > 0 && may_discard && !follows_group && !info.run_id.is_real() {
         // After a restart other data would be taken for the data that the operator has seen.
         faults.push(format!(
-            "it holds {}, and has no run id to recognise its process by: empty it yourself",
+            "it holds {} and has no run id to identify its process: empty it manually",
             count(info.keys, "key")
         ));
     }
@@ -212,7 +212,7 @@ fn faults(
     }
     if info.role == Role::Replica && !follows_group && !info.is_detached() {
         let (host, port) = (&info.primary_host, info.primary_port);
-        faults.push(format!("it follows {host}:{port}: make it a master first"));
+        faults.push(format!("it replicates from {host}:{port}: make it a primary first"));
     }
     if !(info.replicas.is_empty() && info.named_replicas.is_empty()) {
         faults.push("it has replicas".to_owned());
@@ -225,7 +225,7 @@ fn faults(
         faults.push(format!("it is the same instance as {member}"));
     }
     if let Some(other) = FleetLookup::run_id(state, group.id, &info.run_id) {
-        faults.push(format!("it is an instance of group {other}, under another address"));
+        faults.push(format!("it is an instance of group {other} under a different address"));
     }
     if state.is_drained(address.ip) {
         faults.push("its host is drained".to_owned());
@@ -270,15 +270,15 @@ fn unasked(group: &Group, error: &QueryError) -> String {
     let by = match (error.kind, group.config.tls) {
         (QueryErrorKind::Denied, _) => {
             return format!(
-                "it {why}: give it the login and the certificates that the other instances of the group have"
+                "it {why}: give it the same credentials and certificates as the other instances of the group"
             );
         }
         // With TLS a timeout does not mean that it is down: a port without TLS may leave the handshake unanswered.
         (QueryErrorKind::ConnectionRefused, _) | (QueryErrorKind::TimedOut, false) => return format!("it {why}"),
-        (_, true) => "by TLS",
+        (_, true) => "with TLS",
         (_, false) => "without TLS",
     };
-    format!("it {why}: the nodes connect {by}, as to the other instances of the group")
+    format!("it {why}: cfgserver connects {by}, as it does to the other instances of the group")
 }
 
 #[cfg(test)]

@@ -140,9 +140,9 @@ impl MembersRow {
         let mut now = vec![format!("{} primary", self.primary)];
         if !self.joining.is_empty() {
             let verb = if self.sources.is_empty() {
-                "has yet to copy"
+                "has yet to sync"
             } else {
-                "copies"
+                "is syncing from"
             };
             let sources = match self.sources.as_slice() {
                 [] => "the data".to_owned(),
@@ -151,35 +151,35 @@ impl MembersRow {
             now.extend(self.joining.iter().map(|address| format!("{address} {verb} {sources}")));
             if self.copied_bytes > 0 {
                 now.push(format!(
-                    "{} are there",
+                    "{} transferred",
                     format_size_progress(self.copied_bytes, self.total_bytes)
                 ));
             }
         }
         let mut next = Vec::new();
         if !self.joining.is_empty() {
-            next.push("wait until all copies are in sync".to_owned());
+            next.push("wait until all replicas are in sync".to_owned());
         }
         if self.leaving.contains(&self.primary) {
-            next.push("switch the primary, wait until the proxies follow".to_owned());
+            next.push("switch over, wait until the proxies are up to date".to_owned());
         }
         if !self.leaving.is_empty() {
             next.push(format!("detach {}", self.leaving.join(" and ")));
         }
         let mut lines = vec![
-            format!("wanted: {} (revision {})", self.wanted.join(", "), self.revision),
+            format!("desired: {} (revision {})", self.wanted.join(", "), self.revision),
             format!("now: {}", now.join("; ")),
             format!("next: {}", next.join(", ")),
         ];
         lines.extend(self.waits.iter().map(|why| self.held_line(why)));
-        lines.push(format!("to stop here: CFG CHANGES CANCEL {}", self.group));
+        lines.push(format!("to cancel: CFG CHANGES CANCEL {}", self.group));
         lines
     }
 
     fn held_line(&self, why: &str) -> String {
         match self.phase {
             MembersPhase::Held => format!("HELD {}: {}: {why}", format_duration(self.waits_ms), self.group),
-            _ => format!("waits: {}: {why}", self.group),
+            _ => format!("waiting: {}: {why}", self.group),
         }
     }
 }
@@ -217,8 +217,8 @@ pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<DurationMs>) -> V
     }
     let of = |phase: MembersPhase| rows.iter().filter(move |row| row.phase == phase);
     let counts = [
-        (MembersPhase::Copying, "copying"),
-        (MembersPhase::Copied, "copied"),
+        (MembersPhase::Copying, "syncing"),
+        (MembersPhase::Copied, "synced"),
         (MembersPhase::Leaving, "leaving the old instances"),
         (MembersPhase::Waiting, "waiting"),
         (MembersPhase::Held, "held"),
@@ -232,21 +232,21 @@ pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<DurationMs>) -> V
     let groups_are = count_are(rows.len() as u64, "group");
     let lacked = match rows.iter().map(MembersRow::remaining_bytes).sum() {
         0 => String::new(),
-        bytes => format!("; {} left to copy", data_size(bytes)),
+        bytes => format!("; {} left to sync", data_size(bytes)),
     };
     let left = left_ms
         .map(|ms| format!(", about {} left", about(ms)))
         .unwrap_or_default();
     let counts = counts.join(", ");
-    let mut lines = vec![format!("{groups_are} not yet as wanted: {counts}{lacked}{left}")];
+    let mut lines = vec![format!("{groups_are} not yet in the desired state: {counts}{lacked}{left}")];
     lines.extend(of(MembersPhase::Held).flat_map(|row| row.waits.iter().map(|why| row.held_line(why))));
     lines.extend(of(MembersPhase::Copying).map(|row| {
         let (sources, targets) = (row.sources.join(", "), row.joining.join(", "));
-        format!("copying: {}: {sources} -> {targets}{}", row.group, row.progress())
+        format!("syncing: {}: {sources} -> {targets}{}", row.group, row.progress())
     }));
     let copied: Vec<&str> = of(MembersPhase::Copied).map(|row| row.group.as_str()).collect();
     if !copied.is_empty() {
-        lines.push(format!("copied, the next to switch: {}", copied.join(", ")));
+        lines.push(format!("synced, next to switch over: {}", copied.join(", ")));
     }
     // Many groups wait for the same.
     let mut reasons: std::collections::BTreeMap<&str, Vec<&str>> = std::collections::BTreeMap::new();
@@ -256,8 +256,8 @@ pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<DurationMs>) -> V
         }
     }
     lines.extend(reasons.into_iter().map(|(why, groups)| match groups.as_slice() {
-        [one] => format!("waits: {one}: {why}"),
-        several => format!("waits: {} groups: {why}", several.len()),
+        [one] => format!("waiting: {one}: {why}"),
+        several => format!("waiting: {} groups: {why}", several.len()),
     }));
     lines
 }

@@ -84,7 +84,7 @@ pub fn check_switch(
             .find(|home| !home.is_empty())
     };
     let Some(named) = (if request.home { first_home() } else { Some(&request.to) }) else {
-        let why = "no pool has a home: write home = \"REGION\" into its section of the fleet file";
+        let why = "no pool has a home region: set home = \"REGION\" in its section of the fleet file";
         plan.refused.push(why.to_owned());
         return (plan, wishes);
     };
@@ -184,10 +184,10 @@ fn groups_of<'a>(state: &'a State, request: &'a SwitchRequest) -> Result<Vec<(&'
     if request.home {
         let pools = pools.iter().filter_map(|pool| state.pool(pool.as_str()));
         let pools = pools.filter(|pool| pool.config.home.is_empty());
-        unknown.extend(pools.map(|pool| format!("pool {} has no home in the fleet file", pool.name)));
+        unknown.extend(pools.map(|pool| format!("pool {} has no home region in the fleet file", pool.name)));
         let groups = groups.iter().filter_map(|group| state.group_named(group.as_str()));
         let groups = groups.filter(|group| state.home_of(&group.name).is_none());
-        unknown.extend(groups.map(|group| format!("group {} is in no pool with a home", group.name)));
+        unknown.extend(groups.map(|group| format!("group {} is not in any pool with a home region", group.name)));
     }
     if !unknown.is_empty() {
         return Err(unknown);
@@ -213,7 +213,7 @@ fn successor(
         info.map_or(0, |info| info.replica_offset)
     };
     let against = |address: &Address| {
-        let leaves = (!may_lead(state, group, *address)).then(|| "is to have no primary now".to_owned());
+        let leaves = (!may_lead(state, group, *address)).then(|| "must not become a primary right now".to_owned());
         leaves.or_else(|| look.blocker(*address))
     };
     let fit = there.iter().filter(|address| against(address).is_none());
@@ -248,7 +248,7 @@ fn check_settings(
     let minimum = its.min_replicas_to_write;
     if minimum > replicas {
         return Err(format!(
-            "{to} has min-replicas-to-write {minimum}, and would have {replicas}"
+            "{to} has min-replicas-to-write {minimum}, but would have only {replicas}"
         ));
     }
     match settings
@@ -275,7 +275,7 @@ impl SwitchPlan {
     pub fn summary(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let (to, there) = match self.to.as_str() {
-            "" => ("home".to_owned(), "at home".to_owned()),
+            "" => ("home".to_owned(), "in the home region".to_owned()),
             region => (format!("to {region}"), format!("in {region}")),
         };
         if self.does_nothing() && self.stays.is_empty() {
@@ -284,12 +284,12 @@ impl SwitchPlan {
         if self.moves > 0 {
             let groups_move = count_with_verb(self.moves, "group", ["moves its primary", "move their primaries"]);
             lines.push(format!(
-                "{groups_move} {to}; writes wait for some round trips, once, and none is lost"
+                "{groups_move} {to}; writes pause once for a few round trips, and none are lost"
             ));
         }
         if self.taken_back > 0 {
             let groups_stay = count_with_verb(self.taken_back, "group", ["stays", "stay"]);
-            lines.push(format!("{groups_stay} {there}: the earlier switch ends"));
+            lines.push(format!("{groups_stay} {there}: the previous region switchover is cancelled"));
         }
         lines.extend(super::deciding_line(&self.joined, &self.to));
         if self.proxies > 0 {
@@ -303,7 +303,7 @@ impl SwitchPlan {
         if here * 2 <= all && !self.to.is_empty() {
             let others = count(all - here, "node");
             lines.push(format!(
-                "  {here} of {} stand {there}: without the other {others}, nothing could be failed over there",
+                "  {here} of {} are {there}: without the other {others}, no failover would be possible there",
                 count(all, "node")
             ));
         }

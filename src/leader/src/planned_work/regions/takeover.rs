@@ -91,7 +91,7 @@ pub fn check_takeover(
     let regions = match regions {
         Ok(regions) if request.to != request.lost => regions,
         Ok(_) => {
-            plan.refused.push(format!("{} cannot replace itself", request.to));
+            plan.refused.push(format!("{} cannot take over from itself", request.to));
             return (plan, takeover);
         }
         Err(why) => {
@@ -148,14 +148,14 @@ pub fn check_takeover(
     }
     if state.header().standing.is_observe_only() {
         plan.refused
-            .push("this cluster only watches since it was restored or recovered: cfgserver changes resume".to_owned());
+            .push("this cluster has been in observe-only mode since it was restored or recovered: cfgserver changes resume".to_owned());
     }
     if let Some(first) = answering.first() {
         plan.refused.push(format!(
-            "{} in {} still {}, such as that of {first}: cfgserver region switch {}",
+            "{} in {} still {}, for example in {first}: cfgserver region switch {}",
             count(answering.len() as u64, "primary"),
             request.lost,
-            if answering.len() == 1 { "answers" } else { "answer" },
+            if answering.len() == 1 { "responds" } else { "respond" },
             shell::operand(&request.to)
         ));
     }
@@ -176,7 +176,7 @@ fn lacks_replicas(
         .keys()
         .any(|address| *address != next && is_there(address));
     (needs_replicas && is_alone).then(|| {
-        "has min-replicas-to-write, and would have no replica: it would refuse writes (CONFIG SET min-replicas-to-write 0 there)"
+        "has min-replicas-to-write but would have no replica, so it would refuse writes (run CONFIG SET min-replicas-to-write 0 on it)"
             .to_owned()
     })
 }
@@ -215,7 +215,7 @@ impl TakeoverPlan {
         let deciding = super::deciding_line(&self.joined, to);
         if self.groups == 0 && self.stays.is_empty() {
             let but = if self.joined_groups > 0 {
-                ", but those of joined pools"
+                ", except those of joined pools"
             } else {
                 ""
             };
@@ -224,16 +224,16 @@ impl TakeoverPlan {
                 .collect();
         }
         let mut lines = vec![format!(
-            "{} would be promoted in {to}. None of their primaries in {lost} answers, for up to {}.",
+            "{} would fail over to {to}. Their primaries in {lost} have all been unreachable, for up to {}.",
             count(self.groups, "group"),
             format_duration(self.unseen_ms)
         )];
         let when = format_duration(self.behind_since_ms);
         match self.behind_bytes {
             _ if self.unknown >= self.groups => {}
-            0 => lines.push(format!("Behind their primaries, as seen up to {when} ago: nothing.")),
+            0 => lines.push(format!("Replication lag, last measured up to {when} ago: none.")),
             bytes => lines.push(format!(
-                "Behind their primaries, as seen up to {when} ago: {} in all, {} at most ({}).",
+                "Replication lag, last measured up to {when} ago: {} in total, {} at most ({}).",
                 data_size(bytes),
                 data_size(self.furthest_bytes),
                 self.furthest
@@ -242,12 +242,12 @@ impl TakeoverPlan {
         if self.unknown > 0 {
             let primaries = count_with_verb(self.unknown, "primary", ["was", "were"]);
             lines.push(format!(
-                "{primaries} never seen from here: how far their replicas are behind is not known."
+                "{primaries} never reached from here: the replication lag there is unknown."
             ));
         }
-        lines.push(format!("What {lost} has written since then is lost as well."));
+        lines.push(format!("Anything written in {lost} since then will also be lost."));
         lines.push(format!(
-            "No node can say whether {lost} still takes writes. Cut it off first."
+            "No node can verify whether {lost} still accepts writes. Isolate it first."
         ));
         lines.extend(deciding);
         let stays = GroupedReasons(self.stays.clone()).lines().into_iter();

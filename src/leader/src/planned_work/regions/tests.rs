@@ -275,7 +275,7 @@ fn no_primary_moves_to_a_release_that_the_others_cannot_follow() {
     let (plan, wishes) = fleet.switch("nj", false);
     let lines = plan.staying();
     assert!(
-        wishes.len() == 1 && lines[0].contains("runs an older release than 10.2.0.2:6379"),
+        wishes.len() == 1 && lines[0].contains("runs an older version than 10.2.0.2:6379"),
         "{lines:?}"
     );
 }

@@ -30,7 +30,7 @@ const DRAINS_OF_HOST_1: &[ClusterTestCase] = &[
     ("no replica", |b| b.forget(4), "NoReplica carts shard 1: has no replica elsewhere"),
     ("a replica that is not in sync", |b| b.info(4).primary_link_up = false, "NoReplica carts shard 1: h2:7004 is not in sync"),
     ("a replica on a drained host", |b| b.drain(2), "NoReplica carts shard 1: has no replica elsewhere"),
-    ("the last copy of a dead primary", |b| b.kill(3), "NoReplica carts shard 3: its primary is not seen up"),
+    ("the last copy of a dead primary", |b| b.kill(3), "NoReplica carts shard 3: its primary is not known to be up"),
     ("no majority", |b| { b.kill(2); b.kill(4) }, "ShardMajority carts: without h1 it would have no majority of primaries; NoReplica.."),
     ("observed", observe, "LeftAlone carts: carts is in mode observe"),
     ("observed, and nothing moves", |b| { observe(b); b.promote(4, 1) }, "2 instances, 0 moves.."),

@@ -83,12 +83,12 @@ pub(super) fn lacks_data(state: &State, group: &Group, seen: &BTreeMap<Address, 
     (state.half_data(group) == Some(HalfData::Lost)).then(|| {
         let name = &group.name;
         let way = match state.former_primary(group) {
-            Some(former) => format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA goes back to what {former} has"),
-            None => format!("CFG CHANGES RESUME {name} goes on with what it has"),
+            Some(former) => format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA reverts to the data on {former}"),
+            None => format!("CFG CHANGES RESUME {name} continues with its current data"),
         };
         format!(
-            "{primary} was restarted, and its history does not show that it still has its data. The other half has those keys as they were \
-             when they parted. {way}"
+            "{primary} was restarted, and its replication history does not show that it still has its data. The other half has those \
+             keys as they were at the cutover. {way}"
         )
     })
 }

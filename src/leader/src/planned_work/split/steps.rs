@@ -22,7 +22,7 @@ const PART_MS: DurationMs = 50;
 const FAILED_MS: DurationMs = 1_000;
 /// Time after which a cleanup batch without a result counts as lost.
 const PART_MS_MAX: DurationMs = 30_000;
-const UNKNOWN_NAMES: &str = "does not know the new servers yet";
+const UNKNOWN_NAMES: &str = "has not picked up the new servers yet";
 
 /// Progress of splits, kept for the duration of one leadership.
 #[derive(Debug, Default)]
@@ -134,7 +134,7 @@ impl PlannedWorkReconciler {
                         Some(part) => ready.entry(&pool.name).or_default().push(part),
                         // The others of the pool wait: proxies restart once for all.
                         None if is_next => _ = held.insert(&pool.name),
-                        None => looked.reasons.add(&split.from, "another part of it comes first"),
+                        None => looked.reasons.add(&split.from, "waiting for another part of its split"),
                     }
                 }
                 SplitStage::Following { .. } => self.look_at_followers(fleet, &mut looked, &mut known),
@@ -171,7 +171,7 @@ impl PlannedWorkReconciler {
             .membership(group.id)
             .is_some_and(|membership| membership.is_active())
         {
-            looked.reasons.add(&group.name, "instances join it first");
+            looked.reasons.add(&group.name, "waiting for new instances to join");
             return None;
         }
         if let Some(why) = self.move_blocker(fleet, &group) {
@@ -184,7 +184,7 @@ impl PlannedWorkReconciler {
         let seen = fleet.seen.sightings(group.id);
         for address in &split.instances {
             if !group.members.contains_key(address) {
-                let why = format!("is no instance of {0}: CFG REPLICA ADD {0} {address}", group.name);
+                let why = format!("is not an instance of {0}: CFG REPLICA ADD {0} {address}", group.name);
                 looked.reasons.add(address, why);
             } else if let Some(fault) = incomplete_data_reason(&group, &seen, *address) {
                 looked.reasons.add(address, fault);
@@ -234,7 +234,7 @@ impl PlannedWorkReconciler {
         if twin.is_none() {
             successors.ineligible.retain(|address, _| is_its(address));
             let why = match successors.ineligible.is_empty() {
-                true => "they are drained, or leave".to_owned(),
+                true => "they are drained or leaving".to_owned(),
                 false => successors.describe_ineligible(),
             };
             let why = format!("none of its instances can be the primary: {why}");
@@ -286,7 +286,7 @@ impl PlannedWorkReconciler {
         {
             looked
                 .reasons
-                .add(&looked.split.from, "another part of it leaves first");
+                .add(&looked.split.from, "waiting for another part of its split to leave");
         }
         for group in &groups {
             if let Some(why) = lacks_data(fleet.state, group, &fleet.seen.sightings(group.id)) {
@@ -335,7 +335,7 @@ impl PlannedWorkReconciler {
                 .filter(|membership| membership.is_active());
             if joins.is_some() {
                 // It would have to copy all keys if too many are deleted meanwhile.
-                looked.reasons.add(&group.name, "instances join it first");
+                looked.reasons.add(&group.name, "waiting for new instances to join");
                 continue;
             }
             if let Some(fault) = &progress.fault {

@@ -28,7 +28,7 @@ impl PlannedWorkReconciler {
         let mut kept: BTreeMap<GroupId, Arc<str>> = BTreeMap::new();
         for (id, taken) in &drain.primaries {
             let Some(group) = state.group(*id) else {
-                kept.insert(*id, "the group is gone".into());
+                kept.insert(*id, "the group no longer exists".into());
                 continue;
             };
             if group.primary == taken.address && group.failover.is_some() {
@@ -88,29 +88,29 @@ impl PlannedWorkReconciler {
 /// Returns why a primary is not moved back.
 fn stays(fleet: &ReconcilePass<'_>, group: &Group, taken: &DrainedPrimary) -> Option<&'static str> {
     if group.primary == taken.address {
-        return Some("it is there");
+        return Some("the primary is already there");
     }
     if !group.members.contains_key(&taken.address) {
         return Some("the instance has left the group");
     }
     let membership = fleet.state.membership(group.id);
     if membership.is_some_and(|membership| membership.leaving.contains(&taken.address)) {
-        return Some("the instance is to leave the group");
+        return Some("the instance is leaving the group");
     }
     let is_home = |address| fleet.state.home(&group.name) == Some(fleet.state.region(address));
     if is_home(group.primary) && !is_home(taken.address) {
-        return Some("it is in the home of its pool by now");
+        return Some("the primary is now in its pool's home region");
     }
     let seen = fleet.seen.sightings(group.id);
     if needs_upgrade(group, &seen, taken.address).is_some() {
-        return Some("its release is too old for the data of the present primary");
+        return Some("its version is too old to load the current primary's data");
     }
     if fleet.view(group, &seen).hindrance(taken.address).is_some() {
-        return Some("it would refuse writes or drop keys by now: its maxmemory is smaller, or it cannot save");
+        return Some("it would now refuse writes or evict keys: its maxmemory is smaller, or it cannot save");
     }
     let release = |address: &Address| Some(&seen.get(address)?.last_info.as_ref()?.release);
     let its = release(&taken.address)?;
     let mut others = group.members.keys().filter(|address| **address != taken.address);
     let is_newer = others.any(|other| release(other).is_some_and(|release| !release.can_replicate_from(its)));
-    is_newer.then_some("it runs a newer release than the copies that would follow it")
+    is_newer.then_some("it runs a newer version than the instances that would replicate from it")
 }

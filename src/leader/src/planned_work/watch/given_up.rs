@@ -66,7 +66,7 @@ impl AbortedMoves {
         let abort = group.abort.as_ref()?;
         let why = match &abort.fault {
             FailoverAbortReason::Candidate(why) | FailoverAbortReason::Primary(why) => why.clone(),
-            FailoverAbortReason::Timeout => "it took too long".into(),
+            FailoverAbortReason::Timeout => "timed out".into(),
             FailoverAbortReason::PrimaryBack | FailoverAbortReason::NoGoodReplica => return None,
         };
         let resumed = self.resumed.get(&group.id);
@@ -99,12 +99,12 @@ impl fmt::Display for MoveBackoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (why, attempts) = (&self.why, self.attempts);
         if !self.is_held() {
-            return write!(f, "the last move was given up ({why}), and is tried again");
+            return write!(f, "the last switchover was aborted ({why}) and will be retried");
         }
         let (next, group) = (until(self.next, self.wall), &self.group);
         write!(
             f,
-            "{attempts} moves were given up ({why}); it rests {next}. To try it now: cfgserver changes resume {}",
+            "{attempts} switchovers were aborted ({why}); on hold {next}. To retry now: cfgserver changes resume {}",
             shell::operand(group)
         )
     }

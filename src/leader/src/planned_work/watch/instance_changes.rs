@@ -40,7 +40,7 @@ const BEGIN_MS_MAX: DurationMs = 60_000;
 /// Redis's default `replica-priority`.
 const PRIORITY_DEFAULT: u32 = 100;
 /// Wait reason for a full resync that is queued behind another on the same host.
-const HOST_IS_BUSY: &str = "another copy of these hosts comes first (one per host)";
+const HOST_IS_BUSY: &str = "waiting for another full resync on these hosts (one per host)";
 
 /// Observations of joining and former instances, kept for the duration of one leadership.
 #[derive(Debug, Default)]
@@ -279,8 +279,8 @@ impl PlannedWorkReconciler {
             JoinProgress::Ineligible(why) => row.waits.push(format!("{address} {why}")),
             JoinProgress::Syncing { from, .. } if broken >= BROKEN_COPIES_MAX => {
                 let why = format!(
-                    "{address} broke off {broken} copies of {from}: their logs say why, often client-output-buffer-limit of \
-                     {from}. Then CFG CHANGES RESUME {}",
+                    "{address} failed {broken} full resyncs from {from}: see their logs; a common cause is client-output-buffer-limit on \
+                     {from}. Then run CFG CHANGES RESUME {}",
                     group.name
                 );
                 let (why, copying) = (why.into(), self.outsiders.copying(group, membership));
@@ -300,7 +300,7 @@ impl PlannedWorkReconciler {
                 let is_old = source.and_then(|source| planner::rdb_incompatibility(&info.release, &source.release));
                 row.waits.push(match is_old {
                     Some(why) => format!("{address} {why}"),
-                    None => format!("{address} cannot begin to copy {from}: the log of {address} says why"),
+                    None => format!("{address} cannot start syncing from {from}: see the log of {address}"),
                 });
             }
             JoinProgress::Syncing { from, .. } => {
@@ -333,7 +333,7 @@ impl PlannedWorkReconciler {
                     defects::is_on(Mutation::JoinsWithAnyCopy) || defects::is_on(Mutation::JoinsBeforeItsCopy);
                 if !planner::in_sync(group, info) && !is_careless {
                     row.waits.push(format!(
-                        "{address} copied other data than {} is known to have",
+                        "{address} synced data that differs from what {} is known to have",
                         group.primary
                     ));
                     return self.refresh(fleet, group.id);
@@ -615,12 +615,12 @@ fn has_more_than_primary(
     has_more.then(|| {
         let (name, keys, left) = (&group.name, count(info.keys, "key"), known.keys);
         let back = match is_former {
-            true => format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA TO {address} goes back to them, "),
+            true => format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA TO {address} reverts to those keys, "),
             false => String::new(),
         };
         format!(
-            "{address} holds {keys}, and the primary {primary} {left}: was it restarted without its data? {back}CFG REPLICA ADD {name} \
-             {address} DISCARD-DATA gives up what {address} holds"
+            "{address} holds {keys}, but the primary {primary} holds {left}: was the primary restarted without its data? \
+             {back}CFG REPLICA ADD {name} {address} DISCARD-DATA discards the data on {address}"
         )
     })
 }

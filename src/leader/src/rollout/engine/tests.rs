@@ -385,14 +385,14 @@ fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
     assert_eq!((report.instances, report.as_wanted), (80, 78));
     assert_eq!(
         report.settings[0].examples[0],
-        format!("{} (g00) has 0, wanted is 5", at(0, 2))
+        format!("{} (g00) has 0 instead of 5", at(0, 2))
     );
     let left: Vec<_> = report
         .left_alone
         .iter()
         .map(|left| (left.reason.as_str(), left.instances))
         .collect();
-    assert_eq!(left, [("mode observe", 2)]);
+    assert_eq!(left, [("observe mode", 2)]);
 }
 
 #[test]

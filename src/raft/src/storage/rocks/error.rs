@@ -13,8 +13,7 @@ pub enum OpenError {
     InUse { dir: PathBuf },
     /// The directory has files of another program.
     #[error(
-        "data directory {dir:?} holds {found} but is not a data directory of cfgserver (no CFGSERVER file): \
-         choose an empty one"
+        "data directory {dir:?} contains {found} but is not a cfgserver data directory (no CFGSERVER file): choose an empty one"
     )]
     Foreign {
         dir: PathBuf,
@@ -37,7 +36,7 @@ pub enum OpenError {
     NotEmpty { dir: PathBuf },
     /// Populating a new directory, as in a restore, was interrupted.
     #[error(
-        "data directory {dir:?} was never completed, because a restore was interrupted: empty it, and restore again"
+        "data directory {dir:?} is incomplete because a restore was interrupted: empty it and restore again"
     )]
     Unfinished { dir: PathBuf },
     /// The marker file is there, but the database is gone.
@@ -55,7 +54,7 @@ pub enum OpenError {
     /// The user of the process may not write.
     #[error("data directory {dir:?} cannot be written ({reason}): give this user write access, or choose another one")]
     Unwritable { dir: PathBuf, reason: String },
-    #[error("data directory {dir:?} is on a full disk ({reason}): free space")]
+    #[error("data directory {dir:?} is on a full disk ({reason}): free up space")]
     Full { dir: PathBuf, reason: String },
     #[error("data directory {dir:?} cannot be opened ({reason}): check the disk and start again")]
     Failed { dir: PathBuf, reason: String },
@@ -131,7 +130,7 @@ mod tests {
         let cases = [
             (
                 "IO error: No space left on device: While appending to file: /d/db/1.log: No space left",
-                "free space",
+                "free up space",
             ),
             (
                 "IO error: While open a file for lock: /d/db/LOCK: Permission denied",

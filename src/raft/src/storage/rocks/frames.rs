@@ -20,7 +20,7 @@ pub(super) fn check(dir: &Path, database_dir: &Path) -> Result<(), OpenError> {
     match recycled(database_dir).map_err(|error| OpenError::from_io(dir, &error))? {
         None => Ok(()),
         Some((name, offset)) => {
-            let reason = format!("{name} has a record of an impossible type at byte {offset}");
+            let reason = format!("{name} has a record with an invalid type at byte {offset}");
             Err(OpenError::damaged(dir, reason))
         }
     }

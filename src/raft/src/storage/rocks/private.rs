@@ -70,7 +70,7 @@ fn close_one(path: &Path) -> io::Result<()> {
         }
         fs::set_permissions(path, Permissions::from_mode(before & !OTHERS))?;
         if mode()? & OTHERS != 0 {
-            return Err(io::Error::other("the file system has no modes"));
+            return Err(io::Error::other("the file system does not support permissions"));
         }
         Ok(())
     };

@@ -179,7 +179,7 @@ impl DiskMonitorState {
         if soon && !self.warned {
             warn!(
                 target: "cfgserver::store", free_mib = free / MIB, refused_below_mib = LOW / MIB,
-                "disk of the data directory is nearly full: free space before changes are refused"
+                "data directory disk is nearly full: free up space before changes are refused"
             );
         }
         // The next warning comes after there was clearly more space.
@@ -214,11 +214,11 @@ fn log_change(room: DiskSpace, free: u64) {
         DiskSpace::Enough => info!(target: "cfgserver::store", free_mib, "disk has space again, accepting changes"),
         DiskSpace::Low => warn!(
             target: "cfgserver::store", free_mib, accepted_from_mib = ENOUGH / MIB,
-            "disk almost full, refusing changes by clients"
+            "disk almost full, refusing changes from clients"
         ),
         DiskSpace::Full => warn!(
             target: "cfgserver::store", free_mib, accepted_from_mib = ENOUGH / MIB,
-            "disk full, taking no log entries: this node still votes and answers lookups"
+            "disk full, not accepting log entries: this node still votes and answers lookups"
         ),
     }
 }

@@ -66,7 +66,7 @@ pub(super) fn check(dir: &Path, database_dir: &Path, incarnation: &str) -> Resul
     match foreign {
         None => Ok(()),
         Some(name) => {
-            let reason = format!("{name} is not readable, or of another directory");
+            let reason = format!("{name} is not readable or belongs to another directory");
             Err(OpenError::damaged(dir, reason))
         }
     }

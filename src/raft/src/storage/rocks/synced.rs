@@ -80,7 +80,7 @@ impl SyncedFile {
                 .map_err(failed)?;
             newest = newest.max(parse(incarnation, &bytes).map(|sequence| (sequence, index)));
         }
-        let (sequence, index) = newest.ok_or_else(|| damaged("is not readable, or of another directory"))?;
+        let (sequence, index) = newest.ok_or_else(|| damaged("is not readable or belongs to another directory"))?;
         let slot = (index + 1) % SLOTS;
         Ok(Self {
             file,

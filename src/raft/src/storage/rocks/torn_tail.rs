@@ -51,7 +51,7 @@ pub(super) fn truncate(dir: &Path, database_dir: &Path, signature: &Signature, s
         file.set_len(length).and_then(|()| file.sync_all()).map_err(failed)?;
         warn!(
             target: "cfgserver::store", file = %path.display(), bytes = found - length,
-            "unfinished write dropped, which was never acknowledged"
+            "dropped an incomplete write that was never acknowledged"
         );
     }
     Ok(())

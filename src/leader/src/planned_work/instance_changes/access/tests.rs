@@ -53,7 +53,7 @@ fn an_instance_gets_the_password_of_its_group_unless_it_lets_everybody_in() {
         &closed,
         &with_users(closed.clone(), &[("default", "off"), ("web", "on #ab")]),
     ] {
-        assert!(fault(&group(), primary, &open()).contains("it lets everybody in"));
+        assert!(fault(&group(), primary, &open()).contains("it requires no authentication"));
     }
     let none: [&str; 0] = [];
     assert_eq!(lacks(&open(), &open()), none);
@@ -115,13 +115,13 @@ fn an_instance_does_not_join_without_what_the_nodes_cannot_read_or_set() {
     };
     let mut watched = group();
     watched.config.auth_user = "watcher".to_owned();
-    assert!(fault(&watched, &unread, &with_password("another")).contains("may not read the password of the primary"));
+    assert!(fault(&watched, &unread, &with_password("another")).contains("is not allowed to read the password of the primary"));
     let hardened = AccessConfig {
         password: Some(Password::default()),
         replica_password: Some(Password::from("key".to_owned())),
         ..unread.clone()
     };
-    assert!(fault(&watched, &hardened, &open()).contains("lets everybody in"));
+    assert!(fault(&watched, &hardened, &open()).contains("requires no authentication"));
     assert!(admission(&watched, &hardened, &hardened).is_ok());
     let refusing = AccessConfig {
         refuses_settings: Some("NOPERM this user".to_owned()),

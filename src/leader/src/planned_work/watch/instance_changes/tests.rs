@@ -147,8 +147,8 @@ fn a_copy_shows_how_much_of_the_data_is_there() {
     moving.visited(NEW, copies);
     let status = moving.watch.status(&moving.state);
     let expected = [
-        "1 group is not yet as wanted: 1 copying; 9.0 GiB left to copy",
-        "copying: g: 10.0.0.2:6379 -> 10.0.0.3:6379: 3.0 of 12.0 GiB, 0 ms",
+        "1 group is not yet in the desired state: 1 syncing; 9.0 GiB left to sync",
+        "syncing: g: 10.0.0.2:6379 -> 10.0.0.3:6379: 3.0 of 12.0 GiB, 0 ms",
     ];
     assert_eq!(status.lines(Timestamp(moving.now)), expected);
     assert_eq!(status.without_progress_counters().groups[0].copied_bytes, 0);
@@ -231,7 +231,7 @@ fn no_copy_is_given_up_for_a_primary_with_less() {
     moving.sees(OLD, primary.clone());
     assert_eq!(moving.visited(NEW, alone.clone()), []);
     let waits = moving.watch.outsiders.rows[0].waits.clone();
-    assert!(waits[0].contains("holds 1000 keys, and the primary"), "{waits:?}");
+    assert!(waits[0].contains("holds 1000 keys, but the primary"), "{waits:?}");
     primary.keys = 500;
     moving.sees(OLD, primary.clone());
     assert_eq!(moving.visited(NEW, alone.clone()), moving.copy(REPLICA));
@@ -273,7 +273,7 @@ fn a_copy_that_cannot_begin_says_so_and_keeps_no_host_from_other_groups() {
     moving.now += BEGIN_MS_MAX;
     assert_eq!(moving.visited(NEW, begins.clone()), []);
     let row = moving.watch.outsiders.rows[0].clone();
-    let why = format!("{NEW} cannot begin to copy {REPLICA}: the log of {NEW} says why");
+    let why = format!("{NEW} cannot start syncing from {REPLICA}: see the log of {NEW}");
     assert_eq!((row.phase, row.waits), (MembersPhase::Waiting, vec![why]));
     let mut older = begins.clone();
     older.release = ServerRelease::redis("6.2.14");
@@ -402,7 +402,7 @@ fn an_instance_with_a_copy_of_other_data_does_not_join() {
     copy.lineage.as_mut().unwrap().replid = "fresh".into();
     let refresh = PlannedStep::Refresh(moving.group().id);
     assert_eq!(moving.visited(NEW, copy), [refresh]);
-    let reason = format!("{NEW} copied other data than {OLD} is known to have");
+    let reason = format!("{NEW} synced data that differs from what {OLD} is known to have");
     assert_eq!(moving.watch.outsiders.rows[0].waits, [reason]);
     let steps = moving.visited(NEW, follows("c", OLD));
     moving.commits(steps);

@@ -61,11 +61,11 @@ fn a_replica_that_would_refuse_writes_does_not_take_over_by_plan() {
 fn a_replica_without_a_user_of_the_primary_does_not_take_over_by_plan() {
     let app = "user app on #aa ~* +@all";
     let lacks = against(|_| {}, [Some(app), Some("user web on #bb")]);
-    let why = format!("{THERE} lacks users of the primary, or knows them by other passwords: app");
+    let why = format!("{THERE} lacks users of the primary, or has different passwords for them: app");
     assert_eq!(lacks, [(DrainBlockerKind::MissingUsers, why)]);
     let default = ["user default on #aa ~* +@all", "user default on nopass ~* +@all"].map(Some);
     let open = against(|_| {}, default);
-    let why = format!("{THERE} lets everybody in, and the primary asks for a login");
+    let why = format!("{THERE} requires no authentication, but the primary does");
     assert_eq!(open, [(DrainBlockerKind::MissingUsers, why)]);
     for unknown in [[Some(app), Some(app)], [Some(app), None], [None, Some(app)]] {
         assert_eq!(against(|_| {}, unknown), []);

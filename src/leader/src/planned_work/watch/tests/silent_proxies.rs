@@ -9,7 +9,7 @@ fn no_primary_moves_while_the_agent_of_a_proxy_is_silent() {
     drained.silent.insert("10.1.9.4:22121".to_owned(), 180_000);
     assert_eq!(drained.look(), [], "the agent died after the drain had begun");
     assert!(
-        drained.watch.rows[0].waits[0].contains("its agent is silent"),
+        drained.watch.rows[0].waits[0].contains("its agent is not reporting"),
         "{:?}",
         drained.watch.rows
     );
@@ -22,7 +22,7 @@ fn no_primary_moves_while_the_agent_of_a_proxy_is_silent() {
     };
     let why = refused(&request);
     assert!(
-        why.contains("1 proxy would not follow; 10.1.9.4:22121  its agent has been silent for 3 min"),
+        why.contains("1 proxy would not pick up the change; 10.1.9.4:22121  its agent has not reported for 3 min"),
         "{why}"
     );
     request.ignored_proxies.insert("10.1.9.4:22121".to_owned());

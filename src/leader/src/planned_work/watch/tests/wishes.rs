@@ -39,7 +39,7 @@ fn a_wish_waits_for_its_replica_and_for_proxies_and_ends_with_its_time() {
     let mut fleet = Drained::new();
     fleet.wishes(THERE);
     fleet.silent.insert("10.1.9.4:22121".to_owned(), 180_000);
-    assert!(fleet.waits()[0].contains("its agent is silent"));
+    assert!(fleet.waits()[0].contains("its agent is not reporting"));
     fleet.silent.clear();
     let good = fleet.seen.remove(&THERE).unwrap();
     fleet.now += 1_000;
