@@ -79,6 +79,7 @@ mod tests {
     use cfgserver_model::{Group, GroupName, Instant, Role, Timestamp};
 
     use super::*;
+    use crate::planner::safety::returning_link::awaits_primary_until;
     use crate::planner::testing::scene;
     use crate::planner::{FleetLookup, PlannerInput, PlannerState, SelectionPurpose, select};
 
@@ -167,6 +168,33 @@ mod tests {
         let empty = group.members.get_mut(&ADDRESSES[1]).unwrap();
         empty.synced = false;
         assert_eq!(chosen_in(&group, &[1, 2], SelectionPurpose::Outage, false), Some(2));
+    }
+
+    /// Groups of joined pools stay in the lost region, and keep serving there.
+    #[test]
+    fn after_a_takeover_a_replica_that_reappears_in_the_lost_region_waits_for_its_primary() {
+        let mut group = group();
+        group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
+        let seen = [1, 2].map(|at| {
+            (
+                ADDRESSES[at],
+                up_sighting(healthy_info(["a", "b", "c"][at], Role::Replica), NOW),
+            )
+        });
+        let input = PlannerInput {
+            group: &group,
+            sightings: &BTreeMap::from(seen),
+            fleet: &Regions {
+                is_lost: true,
+                home: None,
+            },
+            ..scene()
+        };
+        let mut memory = PlannerState::new(Instant(0));
+        memory.agreed_at = Some(Instant(90_000));
+        memory.back_at = BTreeMap::from([1, 2].map(|at| (ADDRESSES[at], Some(NOW))));
+        let waits = |at: usize| awaits_primary_until(&input, &memory, ADDRESSES[at], NOW).is_some();
+        assert_eq!([waits(1), waits(2)], [true, false]);
     }
 
     #[test]

@@ -18,7 +18,11 @@ pub(crate) fn awaits_primary_until(
     candidate: Address,
     now: Instant,
 ) -> Option<Instant> {
-    let agreed_at = memory.agreed_at.filter(|_| !input.is_taken_over())?;
+    // A takeover gives up the primary's last writes only for a replica in the region that takes over.
+    let taker = input.fleet.taken_over_by(input.group.primary, input.times.log);
+    let agreed_at = memory
+        .agreed_at
+        .filter(|_| taker != Some(input.fleet.region(candidate)))?;
     let (info, _) = memory.latest_info(input, candidate)?;
     let came_back_at = memory.came_back_at(candidate).filter(|at| *at >= agreed_at);
     // This node may lead because it was the first to see the candidate again.
