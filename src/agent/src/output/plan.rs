@@ -30,6 +30,8 @@ pub(super) struct ServerGroups {
     pub(super) mapped: BTreeSet<usize>,
     /// Servers in `shared` that keep their address until the members of the group are known.
     pub(super) undecided: BTreeSet<usize>,
+    /// Servers whose group and address come from a cluster pool, even before the group is looked up.
+    pub(super) in_topology: BTreeSet<usize>,
     /// The replicas that may serve each server's reads, where the cluster decides that.
     pub(super) readable: BTreeMap<usize, BTreeSet<Address>>,
     /// Servers of read pools, which get a replica instead of the primary, each with its fallback.
@@ -242,8 +244,9 @@ pub(super) fn plan(
             let server = full_name(server);
             stuck.push(UntrackedServer { server, reason });
         });
+        let is_tracked = matches!(new, Ok(Some(_))) || groups.in_topology.contains(index);
         // Without a node and a saved table, a pool stays as the agent has left it.
-        if matches!(new, Ok(Some(_))) || table.routes.is_empty() && is_off(&server.pool) {
+        if is_tracked || table.routes.is_empty() && is_off(&server.pool) {
             managed.insert(server.pool.as_str());
         }
         let old = || present.get(server).and_then(|server| present_placement(kind, server));
@@ -408,4 +411,26 @@ fn is_placed(server: &ProxyServer, wanted: &ServerAddresses) -> bool {
         all_are_addresses && now == wanted_replicas.iter().copied().collect()
     });
     replicas && server.primary() == Some(wanted.primary)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// Otherwise the proxy would restart again when the groups of the pool have been looked up.
+    #[test]
+    fn ejection_is_off_from_the_first_config_of_a_cluster_pool() {
+        let text = "shop:\n  listen: 127.0.0.1:22121\n  redis: true\n  auto_eject_hosts: true\n  servers:\n   - 10.0.0.1:6379:1 s1\n";
+        let (kind, table) = (ProxyKind::Nutcracker, RoutingTable::default());
+        let template = Template::parse(text, kind).unwrap();
+        let mut groups = ServerGroups::by_name(&template, kind, &BTreeMap::new());
+        let ejects = |groups: &ServerGroups| {
+            let planned = plan(&template, kind, groups, None, &table, &ReadSpread::default()).unwrap();
+            Template::parse(&planned.text, kind).unwrap().ejects("shop")
+        };
+        assert!(ejects(&groups), "a pool that tracks no group is left alone");
+        groups.in_topology.insert(0);
+        assert!(!ejects(&groups));
+    }
 }

@@ -675,8 +675,12 @@ impl ManagedProxy {
     /// next routing table.
     fn find_groups(&mut self) {
         self.by_name = self.groups_by(&self.found.merged_with(&self.given_names()));
+        let topology_groups = self.pools.groups();
         for (index, server) in self.template.servers().iter().enumerate() {
             let name = &server.ring_name();
+            if topology_groups.contains_key(&full_name(server)) {
+                self.by_name.in_topology.insert(index);
+            }
             if let Some(replicas) = self.pools.readable(&server.pool, name) {
                 self.by_name.readable.insert(index, replicas.clone());
             }
