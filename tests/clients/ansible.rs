@@ -7,9 +7,9 @@ use cfgserver_test_support::{Lab, Node, Redis, cfgserver, shown};
 
 use crate::installed::Installed;
 
-/// The playbooks of `docs/ansible.md`, in the order of the page.
+/// The playbooks of `docs/operations/ansible.md`, in the order of the page.
 fn playbooks() -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/ansible.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operations/ansible.md");
     let page = fs::read_to_string(page).unwrap();
     let blocks = page.split("```yaml\n").skip(1);
     blocks

@@ -15,7 +15,7 @@ const OPERATOR: [&str; 2] = ["operator", "password-of-operators"];
 pub(crate) enum Door {
     /// Nothing.
     Open,
-    /// A user with the rules of `docs/users.md`. The default user is off.
+    /// A user with the rules of `docs/security/authentication.md`. The default user is off.
     Login,
     /// The same, by TLS.
     Tls(&'static NodeCertificates),
@@ -90,7 +90,7 @@ impl Door {
 
 /// The rules that the manual gives to applications, without user and password.
 fn rules_of_applications() -> Vec<&'static str> {
-    let lines = include_str!("../../docs/users.md").lines();
+    let lines = include_str!("../../docs/security/authentication.md").lines();
     let mut rules = lines.filter_map(|line| line.strip_prefix("    ACL SETUSER app on >PASSWORD "));
     rules
         .next()

@@ -40,9 +40,9 @@ pub(crate) fn main(words: &[String]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Three hosts with the nodes of *Start a cluster*, on this port.
+/// Three hosts with the nodes of *Bootstrap a cluster*, on this port.
 fn start_nodes(machines: &[Machine; 3], port: u16) {
-    let mut page = Page::open("nodes.md");
+    let mut page = Page::open("operations/membership.md");
     let secret = page.skip_to("(umask 077 && head -c 32 /dev/urandom | base64 > cluster.secret)");
     let serve = page
         .skip_to("cfgserver serve --node-id 1 --listen 10.0.0.1:26379")

@@ -122,7 +122,7 @@ fn a_node_waits_for_an_address_that_its_host_gets_later() {
 /// `arping` needs a raw socket, and gives up its rights by capset and setuid. A system call that the unit denies kills it.
 #[test]
 fn the_manual_lifts_each_limit_that_a_script_meets_when_it_announces_an_address() {
-    let page = include_str!("../../docs/installation.md");
+    let page = include_str!("../../docs/start/installation.md");
     let unit = include_str!("../../scripts/packaging/debian/cfgserver.service");
     for (limit, in_unit, needed) in [
         ("CapabilityBoundingSet", "", "CAP_NET_ADMIN CAP_NET_RAW"),

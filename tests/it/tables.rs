@@ -1,7 +1,7 @@
 //! What belongs to a row of the table of settings, or of commands, and no compiler looks for: the manual, the simulators.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cfgserver_api::commands::table;
 use cfgserver_model::settings::{SettingValueKind, TABLE};
@@ -14,7 +14,7 @@ fn read(path: &str) -> String {
 
 #[test]
 fn every_setting_has_a_row_in_the_manual() {
-    let manual = read("docs/configuration.md");
+    let manual = read("docs/reference/configuration.md");
     let first_cells: Vec<&str> = manual
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split(" | ").next())
@@ -23,7 +23,7 @@ fn every_setting_has_a_row_in_the_manual() {
         let named = |cell: &&str| cell.split([' ', '`', ',']).any(|word| word == row.name);
         assert!(
             first_cells.iter().any(named),
-            "docs/configuration.md has no row for {}",
+            "docs/reference/configuration.md has no row for {}",
             row.name
         );
     }
@@ -48,7 +48,7 @@ fn every_setting_that_decides_something_is_changed_in_the_simulator() {
 
 #[test]
 fn every_command_of_our_own_is_in_the_manual() {
-    let manual = read("docs/sentinel-differences.md");
+    let manual = read("docs/reference/cfg-commands.md");
     let own = table().iter().filter(|row| row.group == "cfgserver");
     for row in own
         .flat_map(|row| row.subcommands)
@@ -57,16 +57,18 @@ fn every_command_of_our_own_is_in_the_manual() {
         let words = row.name.replace('|', " ").to_uppercase();
         assert!(
             manual.contains(&format!("`{words}")),
-            "docs/sentinel-differences.md does not name {words}"
+            "docs/reference/cfg-commands.md does not name {words}"
         );
     }
 }
 
-/// The last column of the promises names the tests.
+/// The last column of the guarantees names the tests.
 #[test]
-fn every_promise_of_the_security_page_has_a_test() {
-    let manual = read("docs/security.md");
-    let promises = manual.split("\n## ").find(|section| section.starts_with("Promises"));
+fn every_security_guarantee_has_a_test() {
+    let manual = read("docs/internals/testing.md");
+    let promises = manual
+        .split("\n## ")
+        .find(|section| section.starts_with("Security guarantees"));
     let rows = promises.unwrap().lines().filter(|line| line.starts_with("| ")).skip(1);
     let tests: Vec<&str> = rows
         .flat_map(|row| row.rsplit(" | ").next().unwrap().split('`').skip(1).step_by(2))
@@ -78,14 +80,14 @@ fn every_promise_of_the_security_page_has_a_test() {
         let declared = ["\nfn ", "\n    fn ", "\nasync fn ", "\n    async fn "].map(|start| format!("]{start}{test}("));
         assert!(
             declared.iter().any(|text| sources.contains(text)),
-            "docs/security.md names {test}, and there is no such test"
+            "docs/internals/testing.md names {test}, and there is no such test"
         );
     }
 }
 
 #[test]
 fn the_map_of_the_code_has_every_crate() {
-    let map = read("docs/architecture.md");
+    let map = read("docs/internals/architecture.md");
     let entries = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap();
     let crates = entries.map(Result::unwrap).filter(|entry| entry.path().is_dir());
     let names: Vec<String> = crates.map(|entry| entry.file_name().into_string().unwrap()).collect();
@@ -93,7 +95,7 @@ fn the_map_of_the_code_has_every_crate() {
     for name in names {
         assert!(
             map.contains(&format!("\n| `{name}` |")),
-            "docs/architecture.md lacks {name}"
+            "docs/internals/architecture.md lacks {name}"
         );
     }
 }
@@ -108,14 +110,76 @@ fn headings(page: &str) -> Vec<String> {
     titles.map(address).collect()
 }
 
+/// The README and all pages of the manual.
+fn pages() -> Vec<PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let (mut pages, mut folders) = (vec![root.join("README.md")], vec![root.join("docs")]);
+    while let Some(folder) = folders.pop() {
+        for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|ending| ending == "md") {
+                pages.push(path);
+            }
+        }
+    }
+    pages
+}
+
+#[test]
+fn the_manual_stays_short_and_its_index_has_every_page() {
+    let (docs, index) = (
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs"),
+        read("docs/README.md"),
+    );
+    let mut words = 0;
+    for page in pages() {
+        words += fs::read_to_string(&page).unwrap().split_whitespace().count();
+        // The pages directly in docs/ redirect the paths that released programs print.
+        if let Some(name) = page
+            .strip_prefix(&docs)
+            .ok()
+            .filter(|name| name.components().count() > 1)
+        {
+            assert!(index.contains(&format!("]({})", name.display())), "{}", name.display());
+        }
+    }
+    assert!(words <= 44_000, "{words} words");
+}
+
+#[test]
+fn the_terms_that_operators_search_for_lead_to_their_pages() {
+    for (page, terms) in [
+        ("start/concepts", &["high availability"][..]),
+        ("operations/membership", &["bootstrap", "witness"]),
+        ("operations/upgrading", &["rollback", "downgrade"]),
+        ("operations/failover", &["switchover", "demote", "backoff", "resync"]),
+        ("operations/data-loss", &["split brain", "partition", "data loss"]),
+        ("operations/maintenance", &["rebalance", "failback"]),
+        ("operations/redis-configuration", &["canary"]),
+        ("operations/monitoring", &["replication lag", "dashboard"]),
+        ("operations/web-ui", &["web ui"]),
+        ("operations/audit-log", &["audit"]),
+        ("operations/troubleshooting", &["troubleshooting"]),
+        ("operations/disaster-recovery", &["disaster recovery"]),
+        ("proxies/resharding", &["scaling"]),
+        ("proxies/forks", &["allowlist"]),
+        ("multi-region/active-passive", &["cascading"]),
+        ("multi-region/active-active", &["active-active", "ttl"]),
+        ("security/tls", &["mtls"]),
+        ("security/rotating-secrets", &["rotate"]),
+        ("reference/cli", &["dry run"]),
+    ] {
+        let text = read(&format!("docs/{page}.md")).to_lowercase();
+        for term in terms {
+            assert!(text.contains(term), "{page} lacks {term}");
+        }
+    }
+}
+
 #[test]
 fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let pages = fs::read_dir(folder.join("docs"))
-        .unwrap()
-        .map(|page| page.unwrap().path())
-        .filter(|page| page.extension().is_some_and(|ending| ending == "md"));
-    let pages: Vec<_> = pages.chain([folder.join("README.md")]).collect();
+    let pages = pages();
     let mut links = 0;
     for page in &pages {
         let text = fs::read_to_string(page).unwrap();

@@ -15,8 +15,12 @@ const PASSWORD: &str = "correct-horse-battery";
 
 /// The lines of the manual that set a user for each role. The password is `PASSWORD`.
 pub(crate) fn rules() -> Vec<String> {
-    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/users.md")).unwrap();
-    let lines = text.lines().filter_map(|line| line.strip_prefix("    "));
+    let text =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security/authentication.md")).unwrap();
+    let roles = text
+        .split("\n## ")
+        .find(|section| section.starts_with("Rules for each role"));
+    let lines = roles.unwrap().lines().filter_map(|line| line.strip_prefix("    "));
     let lines = lines.filter(|line| line.starts_with("ACL SETUSER "));
     lines.map(str::to_owned).collect()
 }

@@ -40,7 +40,7 @@ mod tests {
     /// Operators read there from which versions they can upgrade, and until when they can go back.
     #[test]
     fn the_manual_describes_the_upgrade_to_this_version() {
-        let manual = include_str!("../../../docs/nodes.md");
+        let manual = include_str!("../../../docs/operations/upgrading.md");
         let (_, releases) = manual.split_once("\n## Releases\n").unwrap_or_default();
         let row = format!("| {} |", Release::CURRENT);
         let first = releases

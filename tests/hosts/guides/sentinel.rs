@@ -8,7 +8,7 @@ const PORT: u16 = 26_380;
 const MASTER: &str = "redis-cli -h 10.0.0.2 -p 26380 SENTINEL GET-MASTER-ADDR-BY-NAME orders-1";
 
 pub(crate) fn follow() {
-    let mut page = Page::open("moving-from-sentinel.md");
+    let mut page = Page::open("start/migrating-from-sentinel.md");
     let watchers = [1, 2, 3].map(|id| Machine::new(&format!("watcher-{id}"), Ipv4Addr::new(10, 0, 0, id)));
     let servers = [1, 2].map(|id| Machine::new(&format!("redis-{id}"), Ipv4Addr::new(10, 1, 0, id)));
     servers.iter().for_each(|server| server.starts_redis(6_379));

@@ -11,7 +11,7 @@ const FILE: &str = "sigma:\n  listen: 0.0.0.0:22121\n  hash: fnv1a_64\n  distrib
 const WRITES: &str = "for key in 1 2 3 4 5 6 7 8; do redis-cli -p 22121 SET key-$key written; done | sort | uniq -c";
 
 pub(crate) fn follow() {
-    let mut page = Page::open("moving-from-twemproxy.md");
+    let mut page = Page::open("start/migrating-from-twemproxy.md");
     let nodes = [1, 2, 3].map(|id| Machine::new(&format!("node-{id}"), Ipv4Addr::new(10, 0, 0, id)));
     let servers = [1, 2].map(|id| Machine::new(&format!("redis-{id}"), Ipv4Addr::new(10, 1, 0, id)));
     let proxies = [1, 2].map(|id| Machine::new(&format!("proxy-{id}"), Ipv4Addr::new(10, 2, 0, id)));
@@ -57,7 +57,7 @@ pub(crate) fn follow() {
     let listed = page.take("cfgserver status proxies");
     person.until(&listed, "10.2.0.1");
     person.until(&listed, "10.2.0.2");
-    let failover = page.take("cfgserver failover GROUP");
+    let failover = page.take("cfgserver switchover GROUP");
     person.types(&failover.replace("GROUP", "sigma-server001"));
     proxies.iter().for_each(|proxy| drop(proxy.until(WRITES, "8 OK")));
     person.until(&status, " OK ");

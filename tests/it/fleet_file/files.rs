@@ -235,7 +235,7 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
 
 #[test]
 fn the_manual_names_every_option() {
-    let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/fleet-file.md");
+    let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/fleet-file.md");
     let manual = fs::read_to_string(manual).unwrap();
     for (part, options) in options() {
         let row = manual.lines().find(|line| line.starts_with(&format!("| {part} |")));

@@ -1,4 +1,4 @@
-//! Three Sentinels are replaced by three nodes, and come back: the steps of `docs/moving-from-sentinel.md`, on one fleet.
+//! Three Sentinels are replaced by three nodes, and come back: the steps of `docs/start/migrating-from-sentinel.md`, on one fleet.
 
 use std::time::Duration;
 

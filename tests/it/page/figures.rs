@@ -1,4 +1,4 @@
-//! The figures of `docs/benchmarks.md` about the page: 5,000 simulated groups on 296 hosts.
+//! The figures of `docs/reference/benchmarks.md` about the page: 5,000 simulated groups on 296 hosts.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The figures of `docs/benchmarks.md` about slots. They print times and assert only that no write is lost.
+//! The figures of `docs/reference/benchmarks.md` about slots. They print times and assert only that no write is lost.
 
 use std::process::Command;
 

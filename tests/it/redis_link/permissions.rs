@@ -16,7 +16,7 @@ pub(crate) const DOCUMENTED: &str = "allchannels +multi +slaveof +ping +exec +su
 
 /// The rules of the user in the manual.
 fn manual() -> &'static str {
-    let page = include_str!("../../../docs/configuration.md");
+    let page = include_str!("../../../docs/security/authentication.md");
     let command = "ACL SETUSER cfgserver on >PASSWORD ";
     let line = page.lines().find_map(|line| line.trim().strip_prefix(command));
     line.unwrap()
@@ -55,8 +55,8 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     }
     // It is sent where EXEC is refused.
     needed.remove("+discard");
-    // Options: planned-work.md says what copying users to a new instance needs, splitting.md what looking at keys does,
-    // and keeper.md what a keeper does. Without the two for times to live, it is not known which lost keys had expired.
+    // Optional: the manual lists what migrations, splits and keepers need on their own pages.
+    // Without the two for times to live, it is not known which lost keys had expired.
     // Groups do not need +cluster.
     for option in [
         "+acl",

@@ -142,12 +142,15 @@ fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     fleet.done(Command::ApplyFleet { change });
     let text = fleet.metrics(&mut SwitchCounts::default());
     let (_, names) = read(&text);
-    let manual = project("docs/metrics.md");
+    let manual = project("docs/reference/metrics.md");
     for name in &names {
-        assert!(manual.contains(&format!("`{name}`")), "docs/metrics.md lacks {name}");
+        assert!(
+            manual.contains(&format!("`{name}`")),
+            "docs/reference/metrics.md lacks {name}"
+        );
     }
     for path in [
-        "docs/metrics.md",
+        "docs/reference/metrics.md",
         "scripts/monitoring/alerts.yml",
         "scripts/monitoring/board.json",
     ] {

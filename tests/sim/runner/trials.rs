@@ -39,12 +39,12 @@ fn sweep(simulator: &Simulator) -> Result<(), Failed> {
 }
 
 fn check_manual(simulator: &Simulator) -> Result<(), Failed> {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testing.md"))?;
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/testing.md"))?;
     let (name, command) = (simulator.name, simulator.command);
     let (fixed, long) = (simulator.fixed_seeds().count(), simulator.long_sweep);
     let row = format!("| `{name}` | `{command}` | {fixed} | {long} |");
     if manual.replace(',', "").contains(&row) {
         return Ok(());
     }
-    Err(format!("docs/testing.md lacks the row {row}").into())
+    Err(format!("docs/internals/testing.md lacks the row {row}").into())
 }

@@ -1,6 +1,6 @@
 """The stories. After the last step, the group gets time to recover, and the outcome is recorded.
 
-A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/failover.md supports."""
+A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/operations/failover.md supports."""
 
 from stories.deployment import Deployment
 from stories.instance import AOF, NO_PERSISTENCE

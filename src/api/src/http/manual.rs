@@ -5,7 +5,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, html};
 
 use super::{Format, HttpResponse};
 
-const TROUBLE: &str = include_str!("../../../../docs/trouble.md");
+const TROUBLE: &str = include_str!("../../../../docs/operations/troubleshooting.md");
 
 impl HttpResponse {
     /// Returns the troubleshooting page.
@@ -14,18 +14,19 @@ impl HttpResponse {
     }
 }
 
-/// Adds `id` anchors to headings and to table rows that start with inline code.
+/// Adds `id` anchors to headings, and to list items that start with one or more kinds of problems.
 fn with_targets(body: &str) -> String {
     let named = |line: &str| {
-        if let Some(kind) = line
-            .strip_prefix("<tr><td><code>")
-            .and_then(|rest| rest.split('<').next())
+        if let Some((kinds, _)) = line
+            .strip_prefix("<li><code>")
+            .and_then(|rest| rest.split_once("</code>: "))
         {
-            // A row can be about several kinds.
-            let others = line.split("</td>").next().unwrap_or_default().split("<code>").skip(2);
-            let others = others.filter_map(|rest| Some(format!("<span id=\"{}\"></span>", rest.split('<').next()?)));
-            let start = format!("<tr id=\"{kind}\"><td>{}", others.collect::<String>());
-            return line.replacen("<tr><td>", &start, 1);
+            let mut kinds = kinds.split("</code>, <code>");
+            let first = kinds.next().unwrap_or_default();
+            let others: String = kinds.map(|kind| format!("<span id=\"{kind}\"></span>")).collect();
+            if !first.contains('<') {
+                return line.replacen("<li>", &format!("<li id=\"{first}\">{others}"), 1);
+            }
         }
         let heading = line.strip_prefix("<h2>").and_then(|rest| rest.strip_suffix("</h2>"));
         match heading {
@@ -50,11 +51,11 @@ fn page(text: &str) -> String {
     });
     let mut body = String::new();
     html::push_html(&mut body, events);
-    // Alerts lead to the row of their kind, and links to a heading.
+    // Alerts link to the entry of their kind.
     let body = with_targets(&body);
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" \
-         content=\"width=device-width, initial-scale=1\">\n<title>Something is wrong - cfgserver</title>\n<link rel=\"stylesheet\" \
+         content=\"width=device-width, initial-scale=1\">\n<title>Troubleshooting - cfgserver</title>\n<link rel=\"stylesheet\" \
          href=\"../page/{}/style.css\">\n</head>\n<body class=\"manual\">\n<main>\n{body}</main>\n</body>\n</html>\n",
         super::page::version()
     )

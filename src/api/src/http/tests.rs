@@ -226,16 +226,16 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
     assert!(in_status.len() > 20, "{in_status:?}");
     for kind in in_status {
         assert!(
-            page.contains(&format!("<code>{kind}</code>")),
-            "docs/trouble.md lacks {kind}"
+            page.contains(&format!(" id=\"{kind}\">")),
+            "docs/operations/troubleshooting.md lacks {kind}"
         );
     }
     let kinds: Vec<&str> = in_rules.collect();
     assert!(kinds.len() > 10, "{kinds:?}");
     for kind in kinds {
         assert!(
-            page.contains(&format!("<tr id=\"{kind}\">")),
-            "docs/trouble.md lacks {kind}"
+            page.contains(&format!("<li id=\"{kind}\">")),
+            "docs/operations/troubleshooting.md lacks {kind}"
         );
     }
 }
@@ -244,12 +244,12 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
 #[test]
 fn the_page_has_advice_for_the_problems_of_the_manual() {
     let (manual, advice) = (
-        include_str!("../../../../docs/trouble.md"),
+        include_str!("../../../../docs/operations/troubleshooting.md"),
         include_str!("page/advice.js"),
     );
-    let problems = manual.split("## What status and alerts say").nth(1).unwrap();
-    let rows = problems.split("without a mark").next().unwrap().lines();
-    let kinds = Vec::from_iter(rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()));
+    let problems = manual.split("## Problems and alerts").nth(1).unwrap();
+    let rows = problems.split("## Notes").next().unwrap().lines();
+    let kinds = Vec::from_iter(rows.filter_map(|row| row.strip_prefix("- `")?.split('`').next()));
     assert!(kinds.len() > 30);
     // Without a leader the band says what to do.
     for kind in kinds.into_iter().filter(|kind| *kind != "no-leader") {
