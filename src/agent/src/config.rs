@@ -351,7 +351,9 @@ impl ProxySection {
             (_, Some(output)) if output != template => output,
             (ProxyKind::Nutcracker | ProxyKind::Netease, _) => template.clone(),
             (ProxyKind::Bdrp, _) => {
-                return Err("[proxy] output must be a different file from the template: BDRP rewrites its file".to_owned());
+                return Err(
+                    "[proxy] output must be a different file from the template: BDRP rewrites its file".to_owned(),
+                );
             }
         };
         let clients_file = self.clients_file.map(|file| base.join(file));

@@ -332,7 +332,10 @@ mod tests {
         assert!(!is_running(folder.path()).unwrap());
         let first = StateDir::open(folder.path()).unwrap();
         let refused = StateDir::open(folder.path()).unwrap_err().to_string();
-        assert!(refused.starts_with("another agent is running with state-dir "), "{refused}");
+        assert!(
+            refused.starts_with("another agent is running with state-dir "),
+            "{refused}"
+        );
         assert!(is_running(folder.path()).unwrap());
         drop(first);
         assert!(!is_running(folder.path()).unwrap());

@@ -166,7 +166,9 @@ impl AgentStatus {
             let (server, address) = (&unrouted.server, &unrouted.address);
             match unrouted.why {
                 UnroutedReason::NoReplica => faults.push(format!("reads from {server} fail: it has no replica")),
-                UnroutedReason::NotApplied => faults.push(format!("{server} still points to the old primary {address}")),
+                UnroutedReason::NotApplied => {
+                    faults.push(format!("{server} still points to the old primary {address}"))
+                }
                 // It may be a Redis that the cluster is not meant to manage.
                 UnroutedReason::NoGroup => {}
             }
@@ -314,7 +316,10 @@ impl AgentStatus {
             );
         }
         for (pool, fault) in &self.following.pool_faults {
-            line("", format!("pool {pool}: cannot get its topology from the node: {fault}"));
+            line(
+                "",
+                format!("pool {pool}: cannot get its topology from the node: {fault}"),
+            );
         }
         for server in &output.unfollowed {
             line("", format!("{} is not tracked: {}", server.server, server.reason));

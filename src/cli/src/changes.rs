@@ -108,9 +108,15 @@ pub(super) struct ApplyArgs {
     operator: OperatorArgs,
     #[command(flatten)]
     own: ApplyOptions,
+    /// Dry run: only show the plan, like cfgserver plan
+    #[arg(long, visible_alias = "dry-run")]
+    check: bool,
 }
 
 pub(super) fn read_apply(line: ApplyArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
+    if line.check {
+        return line.plan.read(variables, fleet_file::plan);
+    }
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.plan.nodes, variables)?;
     Ok(invocation_with_nodes(nodes, move |nodes| {

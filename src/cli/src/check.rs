@@ -371,7 +371,10 @@ mod tests {
     fn a_joining_node_needs_an_address_for_the_others() {
         let (_file, secret) = secret();
         let lines = ["listen = \"0.0.0.0:26379\"", "join = \"10.0.0.1:26379\"", &secret];
-        refused(&lines, "is not an address that other nodes can connect to: set advertise");
+        refused(
+            &lines,
+            "is not an address that other nodes can connect to: set advertise",
+        );
         let lines = ["listen = \"10.0.0.4:26379\"", "join = \"10.0.0.1:26379\"", &secret];
         assert_eq!(checked(&lines).unwrap().advertise.to_string(), "10.0.0.4:26379");
     }

@@ -44,7 +44,10 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "man",
         ],
     ),
-    ("Backup and recovery commands", &["backup", "restore", "recover", "reset-password"]),
+    (
+        "Backup and recovery commands",
+        &["backup", "restore", "recover", "reset-password"],
+    ),
 ];
 
 /// Commands to suggest, each with the unknown subcommand names that trigger it. Some of these names
@@ -64,7 +67,7 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver status zones", &["zone", "zones"]),
     (
         "cfgserver failover GROUP",
-        &["elect", "move", "promote", "reelect", "switch", "switchover"],
+        &["elect", "move", "promote", "reelect", "switch"],
     ),
     (
         "cfgserver drain HOST --for TIME",

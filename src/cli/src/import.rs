@@ -90,8 +90,11 @@ pub(super) struct ImportArgs {
     #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
     from: Option<HostPort>,
     /// Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "to")]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_aliases = ["to", "host"])]
     node: Vec<HostPort>,
+    /// Port of the nodes, replacing any in their addresses
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
     #[arg(long, value_name = "NAME", visible_alias = "to-user")]
     node_user: Option<String>,
@@ -113,6 +116,9 @@ pub(super) struct ImportArgs {
     /// Apply the plan [default: only print it]
     #[arg(long)]
     apply: bool,
+    /// Dry run: only print the plan, even with --apply
+    #[arg(long, visible_alias = "dry-run")]
+    check: bool,
     /// Manage groups even if Sentinels still monitor them; both then perform failovers, and may promote different replicas
     #[arg(long)]
     beside_sentinels: bool,
@@ -228,6 +234,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
     let (to_tls, from_tls) = line.tls.clients(line.from_tls)?;
     let named = NodesArgs {
         node: line.node,
+        port: line.port,
         node_user: line.node_user,
         node_password_file: line.node_password_file,
         tls: TlsArgs::default(),
@@ -294,7 +301,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
         to,
         options,
         skip_refused: line.skip_refused,
-        apply: line.apply,
+        apply: line.apply && !line.check,
         beside_sentinels: line.beside_sentinels,
         operator,
     };
@@ -311,6 +318,7 @@ fn read_proxy_files(line: ImportArgs, variables: EnvVars) -> Result<Invocation, 
     let server_login = server_login(&line, &variables)?;
     let named = NodesArgs {
         node: line.node,
+        port: line.port,
         node_user: line.node_user,
         node_password_file: line.node_password_file,
         tls: line.tls,

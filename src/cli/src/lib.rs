@@ -103,8 +103,8 @@ enum CliSubcommand {
     /// Show, pause, resume or cancel maintenance operations
     #[command(after_help = changes::HELP)]
     Changes(Box<changes::ChangesArgs>),
-    /// Promote a replica to be a group's new primary
-    #[command(after_help = tools::changes::FAILOVER_HELP)]
+    /// Promote a replica to be a group's new primary (alias: switchover)
+    #[command(after_help = tools::changes::FAILOVER_HELP, visible_alias = "switchover")]
     Failover(Box<MutationArgs<FailoverOptions>>),
     /// Move primaries off hosts before a reboot
     #[command(after_help = tools::changes::DRAIN_HELP)]
@@ -308,6 +308,28 @@ mod tests {
         ] {
             let refusal = refused(words);
             assert_eq!(refusal.code, EXIT_USAGE, "{words:?}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn every_check_is_also_a_dry_run_and_every_yes_has_a_short_form() {
+        fn visit(command: &clap::Command, found: &mut Vec<String>) {
+            for option in command.get_arguments() {
+                let name = command.get_name();
+                match option.get_long() {
+                    Some("check") => assert_eq!(option.get_visible_aliases(), Some(vec!["dry-run"]), "{name}"),
+                    Some("yes") => assert_eq!(option.get_short(), Some('y'), "{name}"),
+                    Some("node") => assert!(option.get_visible_aliases().unwrap().contains(&"host"), "{name}"),
+                    _ => continue,
+                }
+                found.push(format!("{name} --{}", option.get_long().unwrap()));
+            }
+            command.get_subcommands().for_each(|command| visit(command, found));
+        }
+        let mut found = Vec::new();
+        visit(&<CommandLine as clap::CommandFactory>::command(), &mut found);
+        for expected in ["apply --check", "import --check", "drain --yes", "status --node"] {
+            assert!(found.iter().any(|one| one == expected), "{expected}");
         }
     }
 

@@ -38,10 +38,7 @@ const NODE_EXIT_CODES: &[(&str, &str)] = &[
         "The node cannot start, or was removed from its cluster. It must not be restarted.",
     ),
     ("64", "Invalid command line."),
-    (
-        "70",
-        "The node hit a fatal error. It can be restarted.",
-    ),
+    ("70", "The node hit a fatal error. It can be restarted."),
 ];
 
 /// Returns the completion script for `shell`.
@@ -189,7 +186,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_command_and_what_they_share() {
-        let manual = include_str!("../../../docs/command-line.md");
+        let manual = include_str!("../../../docs/reference/cli.md");
         let program = CommandLine::command();
         let rows: Vec<&str> = manual.lines().filter(|line| line.starts_with("| `")).collect();
         let names = program.get_subcommands().map(Command::get_name);
@@ -198,7 +195,7 @@ mod tests {
                 let cell = row.split(" | ").next().unwrap_or_default();
                 cell.split('`').any(|words| words.split(' ').next() == Some(command))
             };
-            assert!(rows.iter().any(named), "docs/command-line.md has no row for {command}");
+            assert!(rows.iter().any(named), "docs/reference/cli.md has no row for {command}");
         }
         let shared = program.find_subcommand("drain").unwrap().get_arguments();
         let shared = shared.filter_map(|option| option.get_long().zip(option.get_help()));
@@ -206,7 +203,7 @@ mod tests {
         for (name, help) in shared {
             assert!(
                 manual.contains(&format!("`--{name}")),
-                "docs/command-line.md lacks --{name}"
+                "docs/reference/cli.md lacks --{name}"
             );
             let help = help.to_string();
             let variables = help
@@ -215,7 +212,7 @@ mod tests {
             for variable in variables {
                 assert!(
                     manual.contains(&format!("`{variable}`")),
-                    "docs/command-line.md lacks {variable}"
+                    "docs/reference/cli.md lacks {variable}"
                 );
             }
         }

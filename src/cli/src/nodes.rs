@@ -23,8 +23,11 @@ const NODE: &str = "node";
 #[derive(Debug, Args)]
 pub(super) struct NodesArgs {
     /// Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node)]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "host")]
     pub(super) node: Vec<HostPort>,
+    /// Port of the nodes, replacing any in their addresses
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) port: Option<u16>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
     #[arg(long, value_name = "NAME", alias = "from-user")]
     pub(super) node_user: Option<String>,
@@ -45,6 +48,7 @@ impl NodesArgs {
         let tls = &self.tls;
         let valued = [
             (NODE, nodes),
+            ("port", self.port.map(|port| port.to_string().into())),
             ("node-user", self.node_user.clone().map(OsString::from)),
             ("node-password-file", path(&self.node_password_file)),
             ("tls-ca-cert-file", path(&tls.tls_ca_cert_file)),
@@ -113,13 +117,16 @@ pub(super) fn nodes(line: NodesArgs, variables: EnvVars) -> Result<(ClusterClien
     let typed_for = typed_for(&line);
     let (tls, names) = (line.tls.client()?, ("", "node-password-file"));
     let login = environment.node_login(line.node_user, line.node_password_file, tls, names)?;
-    let (places, named) = places(line.node, environment.take(""))?;
+    let (mut places, named) = places(line.node, environment.take(""))?;
+    if let Some(port) = line.port {
+        places.iter_mut().for_each(|place| place.port = port);
+    }
     let nodes = ClusterClient {
         addresses: places,
         node_options: typed_for,
         login,
     };
-    Ok((nodes, named))
+    Ok((nodes, named || line.port.is_some()))
 }
 
 /// Builds an invocation that runs `tool` against the nodes. Commands suggested in its error message

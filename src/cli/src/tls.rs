@@ -42,7 +42,9 @@ pub(super) fn take(layer: &mut Layer, founding: &BootstrapMode) -> anyhow::Resul
         BootstrapMode::Join(_) => false,
     };
     if is_required && !towards_peers && !is_alone {
-        bail!("tls-listen without listen needs tls-peers yes: plaintext connections between the nodes would be refused",);
+        bail!(
+            "tls-listen without listen needs tls-peers yes: plaintext connections between the nodes would be refused",
+        );
     }
     let tls = Tls::load(files.clone())?;
     let expired = tls.expired().into_iter();

@@ -86,7 +86,11 @@ impl ClusterClient {
                 }
             }
         }
-        let advice = if is_stranger { ": specify a node with --node" } else { "" };
+        let advice = if is_stranger {
+            ": specify a node with --node"
+        } else {
+            ""
+        };
         bail!("{}{advice}", faults.join("; "))
     }
 }

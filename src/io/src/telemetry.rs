@@ -50,7 +50,9 @@ pub enum LogFormat {
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The level is neither a level nor a filter.
-    #[error("log level '{0}' is neither one of error, warn, info, debug, trace nor a filter such as info,openraft=debug")]
+    #[error(
+        "log level '{0}' is neither one of error, warn, info, debug, trace nor a filter such as info,openraft=debug"
+    )]
     Level(String),
     /// Logging was already initialized.
     #[error("logging is already set up")]

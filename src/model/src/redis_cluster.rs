@@ -159,9 +159,9 @@ impl std::fmt::Display for ReplaceAfter {
         let Self::Ms(ms) = self else {
             return f.write_str("never");
         };
-        let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m")];
+        let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
         let unit = units.into_iter().find(|(unit_ms, _)| ms % unit_ms == 0);
-        let (unit_ms, unit) = unit.unwrap_or((1_000, "s"));
+        let (unit_ms, unit) = unit.unwrap_or((1, "ms"));
         write!(f, "{}{unit}", ms / unit_ms)
     }
 }

@@ -67,7 +67,9 @@ impl std::str::FromStr for MigrationRate {
         let size = text.to_ascii_lowercase().replace(' ', "").replace("ib", "b");
         let bytes = Self::KIND.normal(size.strip_suffix("/s").unwrap_or(&size)).ok();
         let rate = bytes.and_then(|bytes| bytes.parse().ok()).map(Self);
-        rate.ok_or_else(|| format!("'{text}' is not a valid rate: expected bytes per second, at least 10kb, such as 20mb"))
+        rate.ok_or_else(|| {
+            format!("'{text}' is not a valid rate: expected bytes per second, at least 10kb, such as 20mb")
+        })
     }
 }
 

@@ -74,24 +74,50 @@ impl Instant {
     }
 }
 
-/// Parses a positive duration such as `90s`, `30m`, `1h` or `2d` into milliseconds. A bare number
-/// is seconds.
+/// Parses a positive duration into milliseconds: `90s`, `1h30m`, or any form that the program prints,
+/// such as `3.1 s` and `2 min 55 s`. A bare number is seconds.
 pub fn parse_duration(text: &str) -> Option<DurationMs> {
-    let end = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let seconds: u64 = match &text[end..] {
-        "" | "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        "d" => 86_400,
-        _ => return None,
-    };
-    let count: u64 = text[..end].parse().ok().filter(|count| *count > 0)?;
-    count.checked_mul(seconds)?.checked_mul(1_000)
+    let mut rest = text;
+    let mut total: DurationMs = 0;
+    while !rest.is_empty() {
+        let is_first = rest.len() == text.len();
+        let (number, tail) = split_run(rest, |letter| letter.is_ascii_digit() || letter == '.');
+        let (unit, tail) = split_run(tail.trim_start_matches(' '), |letter| letter.is_ascii_alphabetic());
+        let unit_ms: DurationMs = match unit.to_ascii_lowercase().as_str() {
+            "" if is_first && tail.is_empty() => 1_000,
+            "ms" => 1,
+            "s" | "sec" | "second" | "seconds" => 1_000,
+            "m" | "min" | "minute" | "minutes" => 60_000,
+            "h" | "hour" | "hours" => 3_600_000,
+            "d" | "day" | "days" => DAY_MS,
+            _ => return None,
+        };
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+        let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+        let fraction_ms = fraction.parse::<u64>().ok()?.checked_mul(unit_ms)? / scale;
+        let whole_ms = whole.parse::<u64>().ok()?.checked_mul(unit_ms)?;
+        total = total.checked_add(whole_ms)?.checked_add(fraction_ms)?;
+        rest = tail.trim_start_matches(' ');
+    }
+    (total > 0).then_some(total)
+}
+
+/// Splits `text` after the longest prefix whose characters all match.
+fn split_run(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(|letter| !matches(letter)).unwrap_or(text.len()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_printed_duration_is_accepted() {
+        for ms in [1, 350, 3_100, 12_000, 175_000, 3_600_000, 11_100_000, 352_800_000] {
+            let printed = crate::text::format_duration(ms);
+            assert_eq!(parse_duration(&printed), Some(ms), "{printed}");
+        }
+    }
 
     #[test]
     fn a_time_has_a_unit_or_is_in_seconds() {
@@ -101,6 +127,10 @@ mod tests {
             ("30m", 1_800_000),
             ("1h", 3_600_000),
             ("2d", 172_800_000),
+            ("1h30m", 5_400_000),
+            ("1.5h", 5_400_000),
+            ("10min", 600_000),
+            ("2 Hours", 7_200_000),
         ] {
             assert_eq!(parse_duration(text), Some(ms), "{text}");
         }
@@ -109,8 +139,11 @@ mod tests {
             "0",
             "h",
             "-1s",
-            "1.5h",
-            "1 h",
+            "1.h",
+            "1.2.3s",
+            "1h 30",
+            "1 2h",
+            "1h,",
             "1w",
             "99999999999999999999d",
             "18446744073709551615d",

@@ -123,7 +123,8 @@ impl LeaderService {
         });
         let (asks, asked) = mpsc::channel(OPERATOR_REQUESTS_MAX);
         let (fleets, fleets_asked) = LeaderRequestQueue::new("other fleet files are being compared: try again");
-        let (drains, drains_asked) = LeaderRequestQueue::new("other maintenance operations are being checked: try again");
+        let (drains, drains_asked) =
+            LeaderRequestQueue::new("other maintenance operations are being checked: try again");
         let (queries, queries_asked) = LeaderRequestQueue::new("too many concurrent requests for settings: try again");
         let services: [(&'static str, BoxFuture<'static, ()>); 11] = [
             ("permissions", Box::pin(permissions::run(shared.clone()))),

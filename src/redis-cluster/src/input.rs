@@ -66,7 +66,8 @@ impl<'a> ClusterInput<'a> {
             .iter()
             .filter(|(id, node)| node.shard.is_some() && !self.snapshot.is_primary(id));
         let former = nodes.find(|(_, node)| node.report().is_some_and(|its| its.view.own.primary.is_none()));
-        let former = former.map(|(_, node)| format!("{} does not know yet that it was replaced as primary", node.address));
+        let former =
+            former.map(|(_, node)| format!("{} does not know yet that it was replaced as primary", node.address));
         let absent = self.absent_primary(|shard, node| node.is_up() && !node.is_suspected || is_exempt(shard));
         absent.or(former).or_else(|| self.unresolved_name())
     }

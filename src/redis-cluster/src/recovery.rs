@@ -176,7 +176,8 @@ fn inherit(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> Option<Cl
     };
     if dead.slots.is_empty() {
         let has_no_news = picture.primaries().any(|(_, id, _)| picture.disagreeing.contains(id));
-        return has_no_news.then(|| ClusterDecision::InProgress("waiting for the nodes to learn the new slot owner".to_owned()));
+        return has_no_news
+            .then(|| ClusterDecision::InProgress("waiting for the nodes to learn the new slot owner".to_owned()));
     }
     let known = own.view.line(dead_id).map(|line| line.slots.intersection(&dead.slots));
     let kind = OrderKind::Inherit {

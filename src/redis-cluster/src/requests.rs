@@ -171,8 +171,9 @@ impl<'a> ClusterPreflight<'a> {
         let (input, work) = (self.input, &self.input.cluster.work);
         let is_busy = work.is_pending() || work.moving.is_some();
         let name = &input.cluster.name;
-        let busy = is_busy
-            .then(|| format!("another operation is in progress in {name}: try again when cfgserver changes --watch exits"));
+        let busy = is_busy.then(|| {
+            format!("another operation is in progress in {name}: try again when cfgserver changes --watch exits")
+        });
         self.refuse(
             [input.planned_work_blocker(), busy, input.instability()]
                 .into_iter()
@@ -339,9 +340,9 @@ impl<'a> ClusterPreflight<'a> {
                     "{at} is running and has a shard or keys: stop it, or run: cfgserver redis-cluster replace {at}"
                 )]);
             } else {
-                let shard = node
-                    .shard
-                    .map_or("not in any shard".to_owned(), |shard| format!("a replica of shard {shard}"));
+                let shard = node.shard.map_or("not in any shard".to_owned(), |shard| {
+                    format!("a replica of shard {shard}")
+                });
                 self.add_line(format!(
                     "{at}, {shard}, will be forgotten. When it is running, it will be emptied and become a spare"
                 ));

@@ -153,7 +153,9 @@ pub fn choose_spare(input: &ClusterInput<'_>, shard: ShardNumber, old: &ClusterN
     for address in input.spares() {
         let placed_badly = || match address.ip {
             _ if input.is_drained(address) => Some("is on a drained host".to_owned()),
-            _ if input.cluster.work.joining().any(|other| other == address) => Some("is already joining as a new node".to_owned()),
+            _ if input.cluster.work.joining().any(|other| other == address) => {
+                Some("is already joining as a new node".to_owned())
+            }
             _ if Some(address) == old_address => None,
             ip if hosts.first() == Some(&ip) => Some("is on the same host as the primary".to_owned()),
             _ => None,

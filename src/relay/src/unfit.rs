@@ -23,8 +23,8 @@ pub fn incompatibilities(items: &[StreamItem]) -> impl Iterator<Item = String> {
         _ => false,
     };
     let resets = items.windows(2).filter(is_counter_reset);
-    let resets =
-        resets.map(|_| "SET NX with INCRBY: Redis drops the NX, so one region's count overwrites the other's".to_owned());
+    let resets = resets
+        .map(|_| "SET NX with INCRBY: Redis drops the NX, so one region's count overwrites the other's".to_owned());
     items.iter().filter_map(incompatibility).chain(resets)
 }
 

@@ -221,13 +221,19 @@ fn contradictions_are_refused() {
     refused(&[PROXY, "run = [\"x\"]\n"], "takes either restart or run");
     refused(&[&PROXY.replace("restart", "check")], "needs restart");
     refused(&[&PROXY.replace("[\"r\"]", "[]")], "[proxy] restart is empty");
-    refused(&[PROXY, "check = [\"nutcracker\", \"-t\"]\n"], "check must contain {file}");
+    refused(
+        &[PROXY, "check = [\"nutcracker\", \"-t\"]\n"],
+        "check must contain {file}",
+    );
     refused(&[PROXY, "stats = \"22223\"\n"], "stats: '22223' is not HOST:PORT");
     refused(
         &[&BDRP.replace("output = \"live.yml\"\n", "")],
         "a different file from the template",
     );
-    refused(&[&BDRP.replace("live.yml", "n.yml")], "a different file from the template");
+    refused(
+        &[&BDRP.replace("live.yml", "n.yml")],
+        "a different file from the template",
+    );
     refused(&[PROXY, "clients-file = \"c\"\n"], "clients-file is only for bdrp");
     for taken in ["n.yml", "live.yml", "lists/bns"] {
         refused(

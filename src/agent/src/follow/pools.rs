@@ -119,7 +119,9 @@ fn read_topology(pool: &str, cluster: &str, home: &ProxyLocation, reply: &Reply)
         ));
     }
     if document.pool != pool || document.servers.is_empty() {
-        return Err(ReplyError::Malformed("the reply to CFG TOPOLOGY is for a different pool"));
+        return Err(ReplyError::Malformed(
+            "the reply to CFG TOPOLOGY is for a different pool",
+        ));
     }
     Ok(PoolReply::New(Box::new(document)))
 }

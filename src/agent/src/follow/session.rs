@@ -355,6 +355,9 @@ async fn subscribe(
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, subscribing).await {
         Ok(Ok(())) => Ok(subscription),
         Ok(Err(fault)) => Err(fault),
-        Err(_) => Err(format!("could not subscribe within {} ms", HANDSHAKE_TIMEOUT.as_millis())),
+        Err(_) => Err(format!(
+            "could not subscribe within {} ms",
+            HANDSHAKE_TIMEOUT.as_millis()
+        )),
     }
 }

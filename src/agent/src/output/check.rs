@@ -74,9 +74,7 @@ async fn followed_pools(
         return pools;
     }
     let table = query_pools(config, &needed).await.unwrap_or_else(|fault| {
-        lines.push(format!(
-            "{path}: cannot compare its pools with the cluster's: {fault}"
-        ));
+        lines.push(format!("{path}: cannot compare its pools with the cluster's: {fault}"));
         RoutingTable::default()
     });
     let of_replicas = pools_of_replicas(source, &by_name, &table, &pools.hosts);

@@ -149,11 +149,17 @@ pub(super) fn remarks(proxy: &ProxyConfig, pools: Result<Vec<&TrackedTopology>, 
             ProxyKind::Bdrp => "it requires clients-file in [proxy], and BDRP's -w option with the same path",
             ProxyKind::Nutcracker | ProxyKind::Netease => "only BDRP can refuse clients",
         };
-        return vec![format!("the client allowlist of pool {} is not enforced here: {why}", pool.pool)];
+        return vec![format!(
+            "the client allowlist of pool {} is not enforced here: {why}",
+            pool.pool
+        )];
     };
     let shown = file.display();
     let mut remarks = vec![match common(pools) {
-        Ok(clients) => format!("{shown} will list {}", count(clients.addresses().len() as u64, "client")),
+        Ok(clients) => format!(
+            "{shown} will list {}",
+            count(clients.addresses().len() as u64, "client")
+        ),
         Err(fault) => stays(file, &fault),
     }];
     let name = file.file_name().map(|name| name.to_string_lossy());

@@ -250,8 +250,14 @@ impl FormerPrimaryState {
                     // A primary that hung may answer late, and has closed the connections all the same.
                     let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;
                     is_futile.then(|| match connections {
-                        0 => (RestartReason::Open, "the old primary does not recognize the connections".to_owned()),
-                        _ => (RestartReason::Reopened, "the connections keep being reopened".to_owned()),
+                        0 => (
+                            RestartReason::Open,
+                            "the old primary does not recognize the connections".to_owned(),
+                        ),
+                        _ => (
+                            RestartReason::Reopened,
+                            "the connections keep being reopened".to_owned(),
+                        ),
                     })
                 }
                 Some(KillOutcome::Refused(why)) => Some((RestartReason::Open, why.clone())),

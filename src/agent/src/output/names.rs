@@ -224,7 +224,10 @@ struct HostsParts {
 /// Reads the whole file. An oversized file is an error rather than truncated.
 fn read_whole(mut file: &File) -> io::Result<Vec<u8>> {
     if file.metadata()?.len() > BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file is larger than 8 MiB"));
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            "the file is larger than 8 MiB",
+        ));
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;

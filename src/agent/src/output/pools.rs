@@ -329,7 +329,8 @@ impl TrackedPools {
         let reads = self.saved.pools.get(pool)?.reads.as_ref()?;
         let region = reads.region.as_ref().filter(|_| self.kind == ProxyKind::Bdrp)?;
         Some(match region.as_str() {
-            "" => "reads go to all regions because the region of this host is unknown: set region in agent.toml".to_owned(),
+            "" => "reads go to all regions because the region of this host is unknown: set region in agent.toml"
+                .to_owned(),
             region => format!("reads go to replicas in region {region}, or to other regions if it has none"),
         })
     }
@@ -450,7 +451,10 @@ pub(super) fn check_key_moves(
             _ => None,
         };
         let address = address.unwrap_or_default();
-        reasons.push(format!("server {}{address} is not in any of the pool's groups", server.name));
+        reasons.push(format!(
+            "server {}{address} is not in any of the pool's groups",
+            server.name
+        ));
     }
     if share.is_zero() && present.rules.hash_tag == wanted.rules.hash_tag {
         return Ok(());

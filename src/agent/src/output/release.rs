@@ -54,7 +54,10 @@ pub async fn release(config: &Config) -> anyhow::Result<Vec<String>> {
         lines.push("the proxy was restarted".to_owned());
     }
     hosts.remove().map_err(cannot("write", hosts_path))?;
-    lines.push(format!("{} no longer has host names from this agent", hosts_path.display()));
+    lines.push(format!(
+        "{} no longer has host names from this agent",
+        hosts_path.display()
+    ));
     let is_forgotten = match file.listen() {
         Some(listen) => forget_proxy(&Connector::new(config), &config.nodes, listen).await,
         None => true,

@@ -99,7 +99,10 @@ impl RequestRates {
         let at = self.clock.now();
         tokio::time::sleep(REQUERY_DELAY).await;
         let counted = ProxyCounters::read(&ask(address).await?);
-        Ok((counted.ok_or(io::Error::other("the reply is not twemproxy statistics"))?, at))
+        Ok((
+            counted.ok_or(io::Error::other("the reply is not twemproxy statistics"))?,
+            at,
+        ))
     }
 }
 

@@ -24,8 +24,8 @@ pub enum Encoding {
 
 /// Decodes a config file, and returns its text and detected encoding.
 pub fn decode(content: &[u8]) -> Result<(String, Encoding), TemplateError> {
-    let text = text::read(content)
-        .map_err(|fault| TemplateError::new(fault.line, "invalid UTF-8: save the file as UTF-8"))?;
+    let text =
+        text::read(content).map_err(|fault| TemplateError::new(fault.line, "invalid UTF-8: save the file as UTF-8"))?;
     if content.contains(&0) {
         for (big_endian, marked) in [(false, true), (true, true), (false, false), (true, false)] {
             let encoding = Encoding::Utf16 {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{AutoFailover, DAY_MS, DurationMs, Setting, Timestamp};
+use cfgserver_model::{AutoFailover, DAY_MS, DurationMs, Setting, Timestamp, parse_duration};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::client::parse_unsigned;
@@ -35,16 +35,10 @@ pub(super) fn parse<'a>(view: &View<'_>, option: &[u8], words: &'a [Bytes]) -> R
 /// `+1d`. The result is in whole seconds, so that it is displayed exactly.
 fn end(text: &[u8], now: Timestamp) -> Option<Timestamp> {
     let end_s = match text {
-        [b'+', number @ .., unit] => {
-            let unit_s = match unit {
-                b's' => 1,
-                b'm' => 60,
-                b'h' => 3_600,
-                b'd' => 86_400,
-                _ => return None,
-            };
-            let count: u64 = parse_unsigned(number)?;
-            count.checked_mul(unit_s)?.checked_add(now.0.div_ceil(1000))?
+        // Without a unit, the sign may be a slip before a Unix time.
+        [b'+', length @ ..] if length.last().is_some_and(u8::is_ascii_alphabetic) => {
+            let ms = parse_duration(std::str::from_utf8(length).ok()?)?;
+            ms.div_ceil(1000).checked_add(now.0.div_ceil(1000))?
         }
         _ => parse_unsigned(text)?,
     };
@@ -65,6 +59,7 @@ mod tests {
         assert_eq!(at("+90s"), Some(1_700_000_091_000), "no shorter than asked for");
         assert_eq!(at("+30m"), Some(1_700_001_801_000));
         assert_eq!(at("+2h"), Some(1_700_007_201_000));
+        assert_eq!(at("+2 min 55 s"), Some(1_700_000_176_000));
         assert_eq!(at("+366d"), None, "rounded up, it is too far");
         assert_eq!(at("+365d"), Some(1_731_536_001_000));
     }

@@ -115,5 +115,7 @@ fn credentials(header: &Header<'_>) -> Result<(Bytes, Bytes), HttpResponse> {
         let colon = decoded.iter().position(|byte| *byte == b':')?;
         Some((decoded.slice(..colon), decoded.slice(colon + 1..)))
     };
-    decode().ok_or_else(|| HttpResponse::login_required("expected Basic authentication with a user name and a password".to_owned()))
+    decode().ok_or_else(|| {
+        HttpResponse::login_required("expected Basic authentication with a user name and a password".to_owned())
+    })
 }

@@ -226,7 +226,11 @@ fn decoded(part: &str) -> Result<Bytes, HttpResponse> {
         let code = tail.get(..2).filter(|code| code.iter().all(u8::is_ascii_hexdigit));
         let code = code.and_then(|code| std::str::from_utf8(code).ok());
         let byte = code.and_then(|code| u8::from_str_radix(code, 16).ok());
-        bytes.push(byte.ok_or_else(|| HttpResponse::bad_request("a % in a path must be followed by two hex digits".to_owned()))?);
+        bytes.push(
+            byte.ok_or_else(|| {
+                HttpResponse::bad_request("a % in a path must be followed by two hex digits".to_owned())
+            })?,
+        );
         rest = &tail[2..];
     }
     Ok(bytes.into())

@@ -93,7 +93,8 @@ fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
         "Keys waiting to be copied.",
         |row| row.report.unsettled,
     );
-    let help = "Unix time at which the least recently compared pair finished its last full comparison; 0 before the first.";
+    let help =
+        "Unix time at which the least recently compared pair finished its last full comparison; 0 before the first.";
     put(
         "cfgserver_joined_compared_timestamp_seconds",
         MetricType::Gauge,
@@ -254,8 +255,7 @@ fn regions(text: &mut Exposition, status: &FleetStatus) {
     put("cfgserver_region_groups_elsewhere", help, |region| region.elsewhere);
     let help = "Groups with a healthy replica in this region and their primary in another: a region takeover would fail them over.";
     put("cfgserver_region_groups_ready", help, |region| region.ready);
-    let help =
-        "Groups with no replica in this region and their primary in another: a region takeover would skip them.";
+    let help = "Groups with no replica in this region and their primary in another: a region takeover would skip them.";
     put("cfgserver_region_groups_without_replica", help, |region| {
         region.without_replica
     });

@@ -42,9 +42,11 @@ pub(super) fn write(text: &mut Exposition, state: &State, loads: &LoadHistory) {
         "Client connections: on the primaries, or on all instances of a host.",
         |load| load.clients,
     );
-    put("cfgserver_load_memory_used_bytes", "Memory used: on the primaries, or on all instances of a host.", |load| {
-        load.memory.memory_used
-    });
+    put(
+        "cfgserver_load_memory_used_bytes",
+        "Memory used: on the primaries, or on all instances of a host.",
+        |load| load.memory.memory_used,
+    );
     let help = "Memory limit: on the primaries, or on all instances of a host; 0 without maxmemory.";
     put("cfgserver_load_memory_limit_bytes", help, |load| {
         load.memory.memory_limit

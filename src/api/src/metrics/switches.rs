@@ -18,7 +18,8 @@ const KINDS: [SwitchKind; 7] = [
 /// Writes all series, including those still at zero; otherwise Prometheus would miss the first
 /// event.
 pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
-    let help = "Failovers and switchovers since the node started, by reason and result. Every node counts the whole cluster.";
+    let help =
+        "Failovers and switchovers since the node started, by reason and result. Every node counts the whole cluster.";
     let mut metric = text.metric("cfgserver_failovers_total", MetricType::Counter, help);
     for kind in KINDS {
         for (result, is_given_up) in [("switched", false), ("given-up", true)] {

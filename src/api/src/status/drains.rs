@@ -86,7 +86,10 @@ pub(super) fn notes(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Findi
     let names = groups.iter().filter(|row| is_degraded_by_drain(sources, row));
     let lacking = names.count() as u64;
     if lacking > 0 {
-        let text = format!("{} no healthy replica until the drained hosts are back", count_have(lacking, "group"));
+        let text = format!(
+            "{} no healthy replica until the drained hosts are back",
+            count_have(lacking, "group")
+        );
         notes.push(note("one-copy-announced", "drain", text, &[]));
     }
     notes

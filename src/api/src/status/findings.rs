@@ -257,7 +257,13 @@ impl<'a> GroupIssues<'a> {
             _ => "have keys but their primaries are empty: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.only_keys.iter().map(|(address, ..)| address);
-        let brief = |number| count_with_verb(number, "instance", ["has keys but an empty primary", "have keys but empty primaries"]);
+        let brief = |number| {
+            count_with_verb(
+                number,
+                "instance",
+                ["has keys but an empty primary", "have keys but empty primaries"],
+            )
+        };
         finding("only-keys", "instance", addresses, text, brief)
     }
 
@@ -273,7 +279,11 @@ impl<'a> GroupIssues<'a> {
 
     fn outvoted(&self) -> Option<Finding> {
         let quorum = self.outvoted.iter().map(|group| group.config.quorum).max()?;
-        let verb = if self.outvoted.len() == 1 { "requires" } else { "require" };
+        let verb = if self.outvoted.len() == 1 {
+            "requires"
+        } else {
+            "require"
+        };
         let text = format!("{verb} {quorum} votes, more than there are nodes: no automatic failover");
         let names = self.outvoted.iter().map(|group| &group.name);
         let brief = |number| format!("{} a quorum that is too high", count_have(number, "group"));

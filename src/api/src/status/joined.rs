@@ -125,7 +125,10 @@ fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         .map(|lost| lost.writes)
         .sum();
     if lost > 0 {
-        let text = format!("{} lost in conflicts with the other region: cfgserver lost", count(lost, "write"));
+        let text = format!(
+            "{} lost in conflicts with the other region: cfgserver lost",
+            count(lost, "write")
+        );
         found.push(finding(row, "joined-outdated", text, ""));
     }
     if !report.unfit.is_empty() {

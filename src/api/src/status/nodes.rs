@@ -49,7 +49,9 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
     let down: Vec<&NodeRow> = down.into_iter().filter(|node| !node.drained).collect();
     let text = match down.as_slice() {
         [node] => {
-            let silent = node.contact_ms.map(|ms| format!("unreachable for {}", format_duration(ms)));
+            let silent = node
+                .contact_ms
+                .map(|ms| format!("unreachable for {}", format_duration(ms)));
             let silent = silent.unwrap_or_else(|| "has never been reached".to_owned());
             format!("{} {silent}; {spare}", node.address)
         }
@@ -172,7 +174,10 @@ const COMPLAINT_RULES: [ComplaintRule; 6] = [
         "logins-denied",
         |told| told.denied_logins,
         " recently: ACL LOG",
-        ["has had many authentication failures", "have had many authentication failures"],
+        [
+            "has had many authentication failures",
+            "have had many authentication failures",
+        ],
     ),
     (
         "certificate",

@@ -154,7 +154,9 @@ impl FleetStatus {
         let text = match failed.as_slice() {
             [one] if one.hangs() => "is running but not responding to clients, according to its agent",
             [_] => "is not running, according to its agent",
-            several if several.iter().any(|one| one.hangs()) => "are not running or not responding, according to their agents",
+            several if several.iter().any(|one| one.hangs()) => {
+                "are not running or not responding, according to their agents"
+            }
             _ => "are not running, according to their agents",
         };
         let failing = finding("proxy-fails", &failed, text.to_owned(), "failing");
@@ -325,7 +327,10 @@ mod tests {
             (problem.kind.as_str(), problem.what.as_str()),
             ("proxy-fails", "proxy b")
         );
-        assert_eq!(problem.text, "is running but not responding to clients, according to its agent");
+        assert_eq!(
+            problem.text,
+            "is running but not responding to clients, according to its agent"
+        );
     }
 
     #[test]

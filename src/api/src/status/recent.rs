@@ -77,6 +77,10 @@ fn given_up(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Option<Finding> {
         _ => "failovers or switchovers were aborted recently: cfgserver history".to_owned(),
     };
     finding("given-up", "group", names.iter(), text, |number| {
-        count_with_verb(number, "group", ["had an aborted primary change", "had aborted primary changes"])
+        count_with_verb(
+            number,
+            "group",
+            ["had an aborted primary change", "had aborted primary changes"],
+        )
     })
 }

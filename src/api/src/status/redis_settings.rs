@@ -44,7 +44,10 @@ impl FleetStatus {
             }
             Some(RolloutStage::Soaking { first, .. }) => {
                 let left = format_duration(report.soak_left_ms);
-                let text = format!("{} has the new Redis settings; the rest get them in {left}", first.group);
+                let text = format!(
+                    "{} has the new Redis settings; the rest get them in {left}",
+                    first.group
+                );
                 self.notes.push(note("rollout", 1, text));
             }
             Some(RolloutStage::Begun | RolloutStage::First(_) | RolloutStage::Rest) => {

@@ -48,7 +48,7 @@ pub struct RecoverOptions {
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
     /// Skip the confirmation prompt
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

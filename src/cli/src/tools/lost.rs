@@ -175,7 +175,9 @@ async fn json(
 
 async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8> {
     if reports.is_empty() {
-        say_sanitized("No lost writes are known. Writes that only an old primary had are detected when it comes back.\n");
+        say_sanitized(
+            "No lost writes are known. Writes that only an old primary had are detected when it comes back.\n",
+        );
     }
     let mut code = EXIT_OK;
     for report in reports {

@@ -212,7 +212,7 @@ save       3600 1 300 100        399
             text.lines().count(),
             redis_settings::TABLE.len() + redis_settings::CLUSTER_TABLE.len() + 1
         );
-        let manual = include_str!("../../../../docs/redis-settings.md");
+        let manual = include_str!("../../../../docs/operations/redis-configuration.md");
         assert!(
             manual.contains("cfgserver config --list"),
             "the manual leads to the list"

@@ -64,7 +64,9 @@ impl TlsFile {
         let (content, sections) = self.read()?;
         let others = fs::metadata(&self.path).is_ok_and(|metadata| metadata.permissions().mode() & OTHERS != 0);
         if others {
-            return Err(self.refuse("is accessible to all users of this machine: restrict its permissions (chmod o-rwx)"));
+            return Err(
+                self.refuse("is accessible to all users of this machine: restrict its permissions (chmod o-rwx)")
+            );
         }
         let has_certificate = sections.iter().any(|(kind, _)| *kind == SectionKind::Certificate);
         let key = sections

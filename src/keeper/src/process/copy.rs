@@ -132,7 +132,11 @@ async fn choose(
     replica: Address,
     receiver: Option<&ServerRelease>,
 ) -> Result<(Address, Link), String> {
-    let connected = kept.source().connected.ok_or("no instance is sending its replication stream")?.0;
+    let connected = kept
+        .source()
+        .connected
+        .ok_or("no instance is sending its replication stream")?
+        .0;
     let group = kept.desired.borrow().clone();
     let others = group.sources.iter().copied().filter(|other| *other != connected);
     let target = |source| InstanceTarget::new(source, &group.login).with_tls(&keeper.config.tls);

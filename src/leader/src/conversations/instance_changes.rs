@@ -86,9 +86,10 @@ async fn located(
     let (address, host) = (request.address, request.host.clone());
     let place = Endpoint { address, host };
     match request.wish {
-        MembershipAction::Leave if !is_of_group(state, group, address) => {
-            Err(WriteError::Refused(format!("{place} is not an instance of {}", group.name)))
-        }
+        MembershipAction::Leave if !is_of_group(state, group, address) => Err(WriteError::Refused(format!(
+            "{place} is not an instance of {}",
+            group.name
+        ))),
         _ if address.is_unresolved() => Err(WriteError::RefusedWithCode(format!(
             "CANNOTJOIN {}",
             state.why_unresolved(&place)

@@ -153,9 +153,10 @@ impl InstanceSettingsUpdate<'_> {
         }
         Some(match left.first() {
             // Otherwise it would be changed for ever.
-            Some(one) => {
-                SettingsUpdateResult::Refused(format!("it still has {} {} after CONFIG SET", one.setting.name, one.current))
-            }
+            Some(one) => SettingsUpdateResult::Refused(format!(
+                "it still has {} {} after CONFIG SET",
+                one.setting.name, one.current
+            )),
             None => SettingsUpdateResult::Set(saved),
         })
     }
@@ -236,7 +237,9 @@ impl InstanceSettingsUpdate<'_> {
         let what = stop.description();
         SettingsUpdateResult::RefusedClients(match restored {
             Ok(_) => format!("with the new values it {refuses} {what}. The previous values were restored"),
-            Err(error) => format!("since the change it {refuses} {what}. The previous values could not be restored: {error}"),
+            Err(error) => {
+                format!("since the change it {refuses} {what}. The previous values could not be restored: {error}")
+            }
         })
     }
 

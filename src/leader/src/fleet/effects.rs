@@ -97,17 +97,22 @@ fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     }
     if by_tls > 0 {
         let groups_use = count_with_verb(by_tls, "group", ["uses", "use"]);
-        let line = format!("{groups_use} TLS after this change: an instance without TLS on this port is considered down.");
+        let line =
+            format!("{groups_use} TLS after this change: an instance without TLS on this port is considered down.");
         draft.plan.mind.push(line);
     }
     if managed > 0 {
         let groups_leave = count_with_verb(managed, "group", ["leaves", "leave"]);
-        let line = format!("{groups_leave} observe mode: cfgserver will reconfigure the instances. No other Sentinel may do so.");
+        let line = format!(
+            "{groups_leave} observe mode: cfgserver will reconfigure the instances. No other Sentinel may do so."
+        );
         draft.plan.mind.push(line);
     }
     if locked_out > 0 {
         let groups_have = count_have(locked_out, "group");
-        let line = format!("{groups_have} no auth-pass after this change, as in an exported file: check that cfgserver can still authenticate.");
+        let line = format!(
+            "{groups_have} no auth-pass after this change, as in an exported file: check that cfgserver can still authenticate."
+        );
         draft.plan.mind.push(line);
     }
 }

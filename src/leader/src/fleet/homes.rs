@@ -70,7 +70,9 @@ fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
     }
     if !cannot.is_empty() {
         let groups_have = count_with_verb(cannot.len() as u64, "group", ["has", "have"]);
-        lines.push(format!("Pool {name}: {groups_have} no instance in the home region {home}."));
+        lines.push(format!(
+            "Pool {name}: {groups_have} no instance in the home region {home}."
+        ));
     }
     lines
 }

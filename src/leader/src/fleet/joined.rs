@@ -384,9 +384,9 @@ fn check_new(
     let denied = all()
         .filter(|_| old.is_none())
         .find_map(|(address, its)| Some((address, its.denied.as_ref()?)));
-    reasons.extend(
-        denied.map(|(address, denied)| format!("the user at {address} is not allowed to run {denied}: it needs ~* &* +@all")),
-    );
+    reasons.extend(denied.map(|(address, denied)| {
+        format!("the user at {address} is not allowed to run {denied}: it needs ~* &* +@all")
+    }));
     reasons.extend(release_fault(draft, sides));
     let has_keys = seen
         .each_ref()
@@ -475,7 +475,10 @@ fn warnings(
         "maxmemory is lower than elsewhere. A DEL of a key that only this region has evicted does not reach the other one.",
     );
     let has_others = |its: &JoinedInstance| keys_per_database(&its.text).into_keys().any(|database| database != 0);
-    warn(&has_others, "keys in databases other than 0 are not replicated to the other region.");
+    warn(
+        &has_others,
+        "keys in databases other than 0 are not replicated to the other region.",
+    );
     let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());
     let is_short = |its: &JoinedInstance| backlog(its).is_some_and(|bytes| bytes < BACKLOG_BYTES_MIN);
     warn(

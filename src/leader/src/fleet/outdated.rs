@@ -31,7 +31,10 @@ pub(super) fn check_revision(draft: &mut FleetPlanDraft<'_>) {
         return;
     };
     if revision > draft.plan.revision {
-        let line = format!("revision {revision} does not exist yet: the current revision is {}", draft.plan.revision);
+        let line = format!(
+            "revision {revision} does not exist yet: the current revision is {}",
+            draft.plan.revision
+        );
         return draft.refuse(RefusalCode::Conflict, &[], vec![line]);
     }
     let touched = draft.change.pools.iter().filter(|(_, pool)| pool.on > revision);

@@ -206,11 +206,7 @@ fn cause(before: &PoolConfig, after: &PoolConfig) -> KeyMoveCause {
     let removal = || {
         const REPLACE: &str = "To replace a server's instances, change them in its group: no keys move.";
         let servers = KeyMoveCause::of_servers(&removed, "server {}", "{} servers", REPLACE)?.subject;
-        Some(KeyMoveCause::singular(
-            &format!("removing {servers}"),
-            None,
-            REPLACE,
-        ))
+        Some(KeyMoveCause::singular(&format!("removing {servers}"), None, REPLACE))
     };
     KeyMoveCause::of_servers(
         &regrouped,

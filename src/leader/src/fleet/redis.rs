@@ -502,11 +502,17 @@ impl RolloutWarnings {
             )
         };
         if self.deleting > 0 {
-            let line = format!("{}: keys will be evicted as soon as this is set.", use_much(self.deleting));
+            let line = format!(
+                "{}: keys will be evicted as soon as this is set.",
+                use_much(self.deleting)
+            );
             mind.push(line);
         }
         if self.refusing > 0 {
-            let line = format!("{}: writes will be refused once it is reached.", use_much(self.refusing));
+            let line = format!(
+                "{}: writes will be refused once it is reached.",
+                use_much(self.refusing)
+            );
             mind.push(line);
         }
         if self.changing.len() > 1 && draft.request.only.is_empty() && draft.request.soak_ms == 0 {

@@ -133,8 +133,9 @@ fn reshape(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) -> Option<(Slot
         return None;
     }
     let is_observed = config(draft.request, &seen.cluster.config).mode == GroupMode::Observe;
-    let observed =
-        is_observed.then(|| format!("{name} is in observe mode: its shards and replicas will not change until it leaves that mode."));
+    let observed = is_observed.then(|| {
+        format!("{name} is in observe mode: its shards and replicas will not change until it leaves that mode.")
+    });
     draft.plan.mind.extend(observed);
     let present = if founds { 0 } else { seen.picture.shards.len() };
     draft.plan.changes.push(FleetPlanLine::ReshapeRedisCluster {
@@ -209,7 +210,8 @@ fn refuse_shared_spares(draft: &mut FleetPlanDraft<'_>) {
     for (name, wanted) in &fleet.redis_clusters {
         for spare in &wanted.spares {
             if let Some(other) = owners.insert(*spare, format!("a spare of {name}")) {
-                let line = format!("{spare} is {other} and also a spare of {name}: an instance can have only one owner");
+                let line =
+                    format!("{spare} is {other} and also a spare of {name}: an instance can have only one owner");
                 draft.refuse(RefusalCode::Invalid, &[&SECTION, name, &"spares"], vec![line]);
             }
         }
@@ -236,7 +238,10 @@ fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &RedisClusterName, wanted: 
             format!("{name} needs seeds: the addresses of some of its nodes")
         }
         (None, None) if wanted.shape.shards == Some(0) || wanted.shape.min_nodes() > RedisCluster::NODES_MAX => {
-            format!("{name} must have at least 1 shard and at most {} nodes", RedisCluster::NODES_MAX)
+            format!(
+                "{name} must have at least 1 shard and at most {} nodes",
+                RedisCluster::NODES_MAX
+            )
         }
         (None, None) if wanted.seeds.len().max(wanted.spares.len()) > RedisCluster::NODES_MAX => {
             format!("{name} has more than {} seeds or spares", RedisCluster::NODES_MAX)
@@ -297,16 +302,15 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
     faults.extend(claimed);
     let unresolved = seen.picture.unresolved_names().next();
     faults.extend(unresolved.map(|host| {
-        format!(
-            "a node announces the host name {host} (cluster-announce-ip), which the cfgserver nodes cannot resolve"
-        )
+        format!("a node announces the host name {host} (cluster-announce-ip), which the cfgserver nodes cannot resolve")
     }));
     let in_group = found
         .nodes
         .values()
         .find_map(|node| Some((node.address, draft.state.group_at(node.address)?)));
     faults.extend(
-        in_group.map(|(address, group)| format!("{address} is in group {0}: run SENTINEL REMOVE {0} first", group.name)),
+        in_group
+            .map(|(address, group)| format!("{address} is in group {0}: run SENTINEL REMOVE {0} first", group.name)),
     );
     if refuse_seeds(
         draft,

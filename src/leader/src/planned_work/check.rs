@@ -283,7 +283,10 @@ impl DrainCheck<'_> {
         if self.takes_away(group, group.primary) {
             let pinned = seen.pinned_proxies(group.primary).into_iter();
             for (proxy, server) in pinned.filter(|(proxy, _)| is_awaited(proxy)) {
-                let why = format!("its server {server} does not track a group and would keep using {}", group.primary);
+                let why = format!(
+                    "its server {server} does not track a group and would keep using {}",
+                    group.primary
+                );
                 self.note(DrainBlockerKind::UntrackedServer, proxy, why);
             }
         }

@@ -168,7 +168,9 @@ impl PlannedRow for DrainRow {
                     "{host} is down: {left} left to move back; to leave them where they are: cfgserver undrain {host} --forget"
                 )
             }
-            DrainPhase::Returning if left == 0 => format!("{host} has no primaries left to move back and is being checked"),
+            DrainPhase::Returning if left == 0 => {
+                format!("{host} has no primaries left to move back and is being checked")
+            }
             DrainPhase::Returning => format!("{host} is getting its primaries back: {left} left to move"),
         };
         let end = match self.phase {

@@ -147,10 +147,9 @@ pub(super) fn join_progress(group: &Group, joining: &JoiningInstance, info: &Ins
             None if info.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
             // It was stopped as a replica of nothing, and came back as one with what it had.
             None if joining.copies && info.is_detached() => JoinProgress::Restarted(info.run_id.clone()),
-            None if info.keys > 0 => JoinProgress::Ineligible(format!(
-                "is not the process that was checked, and {}",
-                holds()
-            )),
+            None if info.keys > 0 => {
+                JoinProgress::Ineligible(format!("is not the process that was checked, and {}", holds()))
+            }
             _ => JoinProgress::Restarted(info.run_id.clone()),
         };
     }

@@ -158,7 +158,9 @@ impl DrainPlan {
             DrainBlockerKind::MissingUsers => format!("{} would refuse clients.", is("group")),
             DrainBlockerKind::UnreadSettings => format!("{} could refuse writes.", is("group")),
             DrainBlockerKind::SilentProxy => format!("{} would not pick up the change.", is("proxy")),
-            DrainBlockerKind::UntrackedServer => format!("{} in proxy configurations would not pick up the change.", is("server")),
+            DrainBlockerKind::UntrackedServer => {
+                format!("{} in proxy configurations would not pick up the change.", is("server"))
+            }
             DrainBlockerKind::NoReadReplica => format!("reads from {} would fail.", is("group")),
             DrainBlockerKind::OldRedis => format!("{} could lose acknowledged writes.", is("group")),
             DrainBlockerKind::FullCopies => format!("{} would need a full resync after a reboot.", is("instance")),

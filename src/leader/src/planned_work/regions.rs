@@ -27,8 +27,11 @@ fn turning_to(state: &State, region: &str, is_meant: impl Fn(&PoolName, &JoinedP
 
 fn deciding_line(joined: &BTreeSet<PoolName>, region: &str) -> Option<String> {
     let names = Vec::from_iter(joined.iter().map(PoolName::as_str)).join(", ");
-    (!joined.is_empty())
-        .then(|| format!("joined {names}: {region} becomes the authoritative region; no writes are paused and no proxies restart"))
+    (!joined.is_empty()).then(|| {
+        format!(
+            "joined {names}: {region} becomes the authoritative region; no writes are paused and no proxies restart"
+        )
+    })
 }
 
 #[cfg(test)]

@@ -28,7 +28,9 @@ impl fmt::Display for WaitReason {
             Self::Paused => "planned work is paused: cfgserver changes resume",
             Self::LeftAlone(UnmanagedReason::Observed) => "the group is in mode observe",
             Self::LeftAlone(UnmanagedReason::FailoverOff(_)) => "failover is disabled for the group",
-            Self::ForeignSentinel(address) => return write!(f, "a foreign Sentinel at {address} also monitors the group"),
+            Self::ForeignSentinel(address) => {
+                return write!(f, "a foreign Sentinel at {address} also monitors the group");
+            }
             Self::FailoverOpen => "a failover is in progress",
             Self::Outage => "the primary is down",
         })

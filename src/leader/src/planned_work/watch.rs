@@ -56,7 +56,8 @@ const REFRESH_EVERY_MS: DurationMs = 300;
 /// Wait reason for a proxy that has not switched to the current primary yet.
 const LAGS: &str = "still sends requests to an old primary";
 /// Wait reason for a proxy that would miss the next step, because its agent is unreachable.
-pub(super) const SILENT: &str = "its agent is not reporting (if the proxy no longer exists: cfgserver forget-proxy ADDRESS)";
+pub(super) const SILENT: &str =
+    "its agent is not reporting (if the proxy no longer exists: cfgserver forget-proxy ADDRESS)";
 
 /// The leader's observations of instances and proxies, as planned work needs them.
 pub trait FleetObservations {
@@ -380,8 +381,8 @@ impl PlannedWorkReconciler {
                 let is_unknown = !is_down && run_id != member.run_id.as_ref();
                 let fault = fault.or(is_unknown.then_some("restarted, not checked yet".into()));
                 let fault = fault.or(group.failover.is_some().then_some("a failover is in progress".into()));
-                let fault = fault
-                    .or(is_needed_as_bridge(state, group, &seen, *address).then_some("other replicas replicate from it".into()));
+                let fault = fault.or(is_needed_as_bridge(state, group, &seen, *address)
+                    .then_some("other replicas replicate from it".into()));
                 let reader = fleet.lingering_reader(group, &seen, *address, &drain.ignored_proxies);
                 let fault = fault.or(reader.filter(|_| !is_down).map(Into::into));
                 let Some(fault) = fault else { continue };

@@ -220,9 +220,7 @@ impl ConsensusCore {
         let metrics = self.metrics();
         let membership = &metrics.membership_config;
         if self.feed.state().header().removed.contains(&id) {
-            return Err(refused(format!(
-                "node id {id} was removed; node ids cannot be reused"
-            )));
+            return Err(refused(format!("node id {id} was removed; node ids cannot be reused")));
         }
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         match membership.get_node(&id) {

@@ -93,7 +93,9 @@ impl ClusterPreflight<'_> {
             )]);
         }
         self.describe_dead(shard, Some(id));
-        self.add_line(format!("{address} will be promoted with CLUSTER FAILOVER FORCE. {BETTER}"));
+        self.add_line(format!(
+            "{address} will be promoted with CLUSTER FAILOVER FORCE. {BETTER}"
+        ));
         self.recover_shard(shard, id);
     }
 
@@ -193,9 +195,7 @@ impl ClusterPreflight<'_> {
             dead.extend(best.map(|_| id.clone()));
         }
         if answering + dead.len() <= all / 2 {
-            self.refuse([
-                "too few of the dead primaries have a replica to restore a majority: start them".to_owned(),
-            ]);
+            self.refuse(["too few of the dead primaries have a replica to restore a majority: start them".to_owned()]);
         }
         self.ask_witnesses(&dead);
         let needed = (all / 2 + 1 - answering) as u64;
@@ -260,7 +260,9 @@ impl ClusterPreflight<'_> {
         for (id, replica) in picture.replicas(shard) {
             let lag = match (replica.info(), &primary.last) {
                 (None, _) => "is not responding".to_owned(),
-                (Some(_), None) => "may be missing any number of writes: this node never reached the primary".to_owned(),
+                (Some(_), None) => {
+                    "may be missing any number of writes: this node never reached the primary".to_owned()
+                }
                 (Some(info), Some(last)) if !recovery::is_same_stream(info, &last.instance_info) => format!(
                     "has {} and a different replication id; the primary had {}",
                     count(info.keys, "key"),

@@ -113,7 +113,9 @@ pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
     let (picture, leaving) = (input.snapshot, &slots.plan.leaving);
     let mut retired = input.cluster.work.retired.iter();
     if let Some((_, address)) = retired.find(|(id, _)| leaving.contains_key(id)) {
-        return ClusterDecision::Blocked(format!("{address} will be reset once it has no keys that other nodes lack"));
+        return ClusterDecision::Blocked(format!(
+            "{address} will be reset once it has no keys that other nodes lack"
+        ));
     }
     let (mut work, mut waits) = (input.work(), ClusterDecision::Idle);
     let nodes = leaving

@@ -184,7 +184,12 @@ pub(super) fn named_to_leave(input: &ClusterInput<'_>) -> Result<Vec<ShardNumber
         match node.and_then(|(_, node)| node.shard) {
             Some(shard) => shards.push(shard),
             None if has_left => {}
-            None => return Err(format!("{address} in remove-first is not in any shard of {}", cluster.name)),
+            None => {
+                return Err(format!(
+                    "{address} in remove-first is not in any shard of {}",
+                    cluster.name
+                ));
+            }
         }
     }
     Ok(shards)

@@ -140,8 +140,14 @@ fn takeover_needs_a_lost_majority() {
 #[test]
 fn takeover_needs_the_word_of_other_nodes_of_cfgserver() {
     let cases: [(&[&[u8]], &str); 3] = [
-        (&[], "refused: too few cfgserver nodes have reported what they can reach.."),
-        (&[&[1, 2]], "ok: ..cfgserver node 3 has not reported what it can reach.."),
+        (
+            &[],
+            "refused: too few cfgserver nodes have reported what they can reach..",
+        ),
+        (
+            &[&[1, 2]],
+            "ok: ..cfgserver node 3 has not reported what it can reach..",
+        ),
         (&[&[1, 2], &[1]], "refused: cfgserver node 3 can reach h2:7002"),
     ];
     for (reports, expected) in cases {

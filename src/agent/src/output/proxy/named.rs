@@ -234,7 +234,8 @@ fn release_fault(shown: &str) -> Option<String> {
     let release = shown.split("nutcracker-").nth(1)?.split_whitespace().next()?;
     let mut numbers = release.split(['.', '-']).map(|number| number.parse().unwrap_or(0));
     let numbers: [u64; 3] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
-    (numbers < MIN_PROXY_VERSION).then(|| format!("the proxy is version {release}, but host names require 0.4.1 or later"))
+    (numbers < MIN_PROXY_VERSION)
+        .then(|| format!("the proxy is version {release}, but host names require 0.4.1 or later"))
 }
 
 /// Returns the proxy's `--version` output.

@@ -75,10 +75,7 @@ fn invisible_characters_are_reported() {
     assert_eq!(remarks.len(), 1, "{remarks:?}");
     assert!(remarks[0].0 == 2 && remarks[0].1.contains("U+00A0"), "{remarks:?}");
     let error = Template::read(b"a:\n  servers:\n   - 10.0.0.1:1:1 caf\xe9\n", N).unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "line 3: invalid UTF-8: save the file as UTF-8"
-    );
+    assert_eq!(error.to_string(), "line 3: invalid UTF-8: save the file as UTF-8");
 }
 
 #[test]

@@ -112,7 +112,12 @@ impl Findings<'_> {
                 "are unreachable: start them. If they have new addresses: cfgserver redis-cluster takeover {}",
                 shell::operand_with(name, "--at HOST:PORT,...")
             );
-            self.problem(Problem::NoMajority, "no node is reachable", "all nodes".to_owned(), text);
+            self.problem(
+                Problem::NoMajority,
+                "no node is reachable",
+                "all nodes".to_owned(),
+                text,
+            );
         } else if let Some(first) = lost.first() {
             let text = format!(
                 "reachable at a different address than the other nodes know, such as {first}: cfgserver redis-cluster takeover {}",
@@ -223,8 +228,7 @@ impl Findings<'_> {
         let is_explained = self.problems.iter().any(|(problem, _)| *problem < Problem::Refuses)
             || picture.primaries().any(|(.., node)| node.down_ms().is_some());
         if let Some((.., node)) = refusing.filter(|_| !is_explained) {
-            let text =
-                "refuses clients with CLUSTERDOWN: it has just started or cannot reach its peers".to_owned();
+            let text = "refuses clients with CLUSTERDOWN: it has just started or cannot reach its peers".to_owned();
             self.problem(
                 Problem::Refuses,
                 "clients are refused",
@@ -360,7 +364,12 @@ impl Findings<'_> {
                     "was replaced but is still running: it will be reset once it is a replica in a shard with another healthy \
                      replica. Or stop it"
                         .to_owned();
-                self.problem(Problem::Retired, "a replaced node is still running", format!("node {address}"), text);
+                self.problem(
+                    Problem::Retired,
+                    "a replaced node is still running",
+                    format!("node {address}"),
+                    text,
+                );
             }
         }
         if let Some(why) = input
@@ -412,7 +421,11 @@ impl Findings<'_> {
             }
         }
         if input.state.config_of(&input.cluster.config).mode == GroupMode::Observe {
-            self.note("observed", "mode".to_owned(), "observe: this Redis Cluster is not reconfigured".to_owned());
+            self.note(
+                "observed",
+                "mode".to_owned(),
+                "observe: this Redis Cluster is not reconfigured".to_owned(),
+            );
         }
     }
 }

@@ -158,7 +158,10 @@ impl Findings<'_> {
         let Some(halted) = &cluster.work.halted else { return };
         let text = match halted.goal {
             SlotGoal::Close => halted.to_string(),
-            _ => format!("{halted}. To continue: cfgserver changes resume {}", shell::operand(name)),
+            _ => format!(
+                "{halted}. To continue: cfgserver changes resume {}",
+                shell::operand(name)
+            ),
         };
         match halted.end {
             SlotWorkAbort::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),

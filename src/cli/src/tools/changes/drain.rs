@@ -114,7 +114,12 @@ async fn wait_until_ready(
         if rows.iter().all(|row| row.phase == DrainPhase::Ready) {
             if plan.moves > 0 {
                 let pause = unless_zero(pause_ms, |ms| format!(", longest pause {}", format_duration(ms)));
-                let follow = |some| format!(", {}", count_with_verb(some, "proxy", ["is up to date", "are up to date"]));
+                let follow = |some| {
+                    format!(
+                        ", {}",
+                        count_with_verb(some, "proxy", ["is up to date", "are up to date"])
+                    )
+                };
                 let proxies = unless_zero(plan.proxies, follow);
                 say(&format!("{time}  {moved} moved{pause}{proxies}\n"));
             }

@@ -46,10 +46,10 @@ pub struct FailoverOptions {
     #[arg(long)]
     allow_old_data: bool,
     /// Dry run: show what would happen
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     check: bool,
     /// Skip the confirmation prompt, even if writes may be lost
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

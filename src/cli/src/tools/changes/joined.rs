@@ -47,7 +47,7 @@ pub struct JoinedOptions {
     #[arg(value_name = "NAME")]
     name: Option<String>,
     /// Sample writes for a minute, and count those that joined pools do not support
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     check: bool,
     /// With --check: how long to sample, such as 10s or 5m
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg, requires = "check")]
@@ -65,7 +65,7 @@ pub struct JoinedOptions {
     #[arg(long)]
     flush: bool,
     /// Skip the confirmation prompt of --big, --fill and --flush
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     /// Print JSON
     #[arg(long)]
@@ -304,9 +304,7 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
         ("CONFLICTS TODAY", ColumnAlign::Right, &|row| {
             row.report.conflicts_today.to_string()
         }),
-        ("UNSETTLED", ColumnAlign::Right, &|row| {
-            row.report.unsettled.to_string()
-        }),
+        ("UNSETTLED", ColumnAlign::Right, &|row| row.report.unsettled.to_string()),
         ("COMPARED", ColumnAlign::Left, &compared),
     ];
     table(&columns, rows, PlanDetail::Full, rows.len(), "", 0)

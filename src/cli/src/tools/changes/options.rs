@@ -78,7 +78,7 @@ pub struct DrainedHosts {
 #[derive(Debug, Args)]
 pub struct DrainOptions {
     /// Dry run: show blockers and impact
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     pub(super) check: bool,
     /// Move as many primaries as possible; the hosts must not be rebooted in that case
     #[arg(long)]
@@ -93,7 +93,7 @@ pub struct DrainOptions {
     #[arg(long, value_name = "ADDRESS")]
     pub(super) ignore_proxy: Vec<String>,
     /// Skip the confirmation prompt
-    #[arg(long)]
+    #[arg(short, long)]
     pub(super) yes: bool,
     /// With --check: print the plan as JSON
     #[arg(long, requires = "check")]
@@ -125,13 +125,13 @@ Exit codes: 0 balanced, 2 moves pending, 1 refused or failed, 64 invalid command
 #[derive(Debug, Args)]
 pub struct BalanceOptions {
     /// Dry run: show which primaries would move
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     pub(super) check: bool,
     /// Cancel the remaining moves
     #[arg(long, conflicts_with = "check")]
     pub(super) cancel: bool,
     /// Skip the confirmation prompt
-    #[arg(long)]
+    #[arg(short, long)]
     pub(super) yes: bool,
     /// Print the plan as JSON
     #[arg(long)]
@@ -156,13 +156,13 @@ pub struct MoveOptions {
     #[arg(long, value_name = "NAME")]
     pub(super) group: Vec<String>,
     /// Dry run: show what would move, and any blockers
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     pub(super) check: bool,
     /// Move the groups that can be moved, and skip the rest
     #[arg(long)]
     pub(super) partly: bool,
     /// Skip the confirmation prompt
-    #[arg(long)]
+    #[arg(short, long)]
     pub(super) yes: bool,
     /// Print the plan as JSON
     #[arg(long)]
@@ -178,7 +178,7 @@ pub struct TakeoverOptions {
     #[arg(long, value_name = "REGION")]
     pub(super) lost: Option<String>,
     /// Dry run: show what would be lost
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     pub(super) check: bool,
     /// Print the plan as JSON
     #[arg(long)]

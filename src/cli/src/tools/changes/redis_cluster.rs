@@ -48,10 +48,10 @@ Exit codes: 0 done, 2 operations pending, 1 refused or failed, 64 invalid comman
 #[derive(Debug, Default, Args)]
 struct ClusterOperationFlags {
     /// Dry run: show what would happen
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     check: bool,
     /// Skip the confirmation prompt
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     /// Exit as soon as the operation has started
     #[arg(long)]

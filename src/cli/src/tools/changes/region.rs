@@ -134,7 +134,9 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
                     shell::option("--lost", &lost)
                 )));
             }
-            if !confirm_with("Type the name of the lost region to continue: ", |answer| answer == lost)? {
+            if !confirm_with("Type the name of the lost region to continue: ", |answer| {
+                answer == lost
+            })? {
                 return Ok(EXIT_FAILED);
             }
         }

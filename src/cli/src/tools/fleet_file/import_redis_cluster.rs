@@ -24,7 +24,10 @@ const SEEDS: usize = 3;
 pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &ClientCredentials) -> anyhow::Result<u8> {
     block_on(async {
         let view = ask(node, login).await.with_context(|| node.to_string())?;
-        ensure!(view.knows_slots(), "{node} is not part of a Redis Cluster with assigned slots");
+        ensure!(
+            view.knows_slots(),
+            "{node} is not part of a Redis Cluster with assigned slots"
+        );
         // On different hosts, as far as there are any.
         let mut hosts: BTreeSet<_> = view.own.address.map(|address| address.ip).into_iter().collect();
         let others = view.others.values().filter(|line| line.failing == FailureFlag::No);

@@ -75,7 +75,7 @@ pub struct PlanOptions {
 #[derive(Debug, Args)]
 pub struct ApplyOptions {
     /// Skip the confirmation prompt
-    #[arg(long)]
+    #[arg(short, long)]
     pub(super) yes: bool,
     /// Do not wait for instances to join, leave or receive their settings
     #[arg(long)]
@@ -87,7 +87,7 @@ pub struct ApplyOptions {
 
 fn time(text: &str) -> Result<DurationMs, String> {
     match text {
-        "0" => Ok(0),
+        "0" | "0s" | "0 s" | "0 ms" => Ok(0),
         text => parse_duration(text).ok_or_else(|| "expected a time such as 90s, 10m or 1h".to_owned()),
     }
 }

@@ -136,7 +136,9 @@ impl<'a> Importer<'a> {
         let option = |name: &str| pool.options.get(name).map(String::as_str);
         if pool.groups.is_empty() && option("redis") != Some("true") {
             return Err(match option("redis").filter(|value| *value != "false") {
-                Some(value) => format!("twemproxy refuses redis: {value}: it accepts only true or false, in lower case"),
+                Some(value) => {
+                    format!("twemproxy refuses redis: {value}: it accepts only true or false, in lower case")
+                }
                 None => "it is a memcached pool (redis: true is not set)".to_owned(),
             });
         }

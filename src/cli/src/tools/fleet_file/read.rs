@@ -174,7 +174,11 @@ impl FleetParser {
     fn note(&mut self, source: &FileContext<'_>, at: usize, part: &[&str]) -> bool {
         let part: Vec<String> = part.iter().map(|word| (*word).to_owned()).collect();
         if let Some((file, line)) = self.parsed.places.get(&part).cloned() {
-            self.fault(source, at, format!("{} is already defined at {file}:{line}", part.join(" ")));
+            self.fault(
+                source,
+                at,
+                format!("{} is already defined at {file}:{line}", part.join(" ")),
+            );
             return false;
         }
         self.parsed.places.insert(part, source.place(at));
@@ -256,7 +260,11 @@ impl FleetParser {
                     }
                 }
                 Some(_) => {}
-                None => self.fault(source, entry.at, format!("{}: expected a string or a number", entry.name)),
+                None => self.fault(
+                    source,
+                    entry.at,
+                    format!("{}: expected a string or a number", entry.name),
+                ),
             }
         }
         settings

@@ -199,9 +199,9 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
                 regions: [here, there],
                 fill,
             } => {
-                let (mark, fill) = fill
-                    .as_ref()
-                    .map_or(('~', String::new()), |pool| ('+', format!("; {pool} gets an initial sync")));
+                let (mark, fill) = fill.as_ref().map_or(('~', String::new()), |pool| {
+                    ('+', format!("; {pool} gets an initial sync"))
+                });
                 _ = writeln!(
                     text,
                     "{mark} joined {name}: {one} in {here} (authoritative) with {other} in {there}{fill}"
@@ -323,7 +323,11 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
         );
     }
     if !parted.is_empty() {
-        let groups = count_with_verb(parted.len() as u64, "group", ["is split in two", "are each split in two"]);
+        let groups = count_with_verb(
+            parted.len() as u64,
+            "group",
+            ["is split in two", "are each split in two"],
+        );
         _ = writeln!(
             text,
             "    splits     {groups}, all at once, no writes lost, clients wait up to 0.1 s"
@@ -350,8 +354,7 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
         .any(|change| matches!(change, FleetPlanLine::SplitGroup { .. }))
     {
         lines.push(
-            "Each half of a split group starts with all of the data: memory is freed as keys are deleted."
-                .to_owned(),
+            "Each half of a split group starts with all of the data: memory is freed as keys are deleted.".to_owned(),
         );
         lines.push(
             "Until all proxies are up to date, the old primary is out of service: a group of two has no healthy replica.".to_owned(),
@@ -396,7 +399,9 @@ fn put_keys(text: &mut String, plan: &FleetPlan) {
         _ => None,
     });
     let mut lines: Vec<String> = moves
-        .map(|(pool, keys)| format!("    keys       {keys} of {pool} are remapped to other servers, without their data\n"))
+        .map(|(pool, keys)| {
+            format!("    keys       {keys} of {pool} are remapped to other servers, without their data\n")
+        })
         .collect();
     let along = plan.changes.iter().filter_map(|change| match change {
         FleetPlanLine::SplitGroup { pool, keys, .. } => Some((pool, keys)),

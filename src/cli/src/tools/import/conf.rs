@@ -152,10 +152,15 @@ impl SentinelConfParser {
 
     fn include(&mut self, line: &ConfLine, values: &[Bytes], open: &mut IncludeLoader<'_>) {
         let [path] = values else {
-            return self.refuse(line, format!("include: wrong number of arguments{}", comment_hint(values)));
+            return self.refuse(
+                line,
+                format!("include: wrong number of arguments{}", comment_hint(values)),
+            );
         };
         let opened = match std::str::from_utf8(path) {
-            _ if self.depth == DEPTH_MAX || self.files > FILES_MAX => Err("too many files: a file includes itself".into()),
+            _ if self.depth == DEPTH_MAX || self.files > FILES_MAX => {
+                Err("too many files: a file includes itself".into())
+            }
             Ok(path) => open(&self.folder.join(path)),
             Err(_) => Err("not valid UTF-8".to_owned()),
         };
@@ -261,10 +266,7 @@ impl SentinelConfParser {
             return;
         };
         if self.user_at.is_some() {
-            return self.refuse(
-                &line,
-                "aclfile: Redis does not allow it together with user directives",
-            );
+            return self.refuse(&line, "aclfile: Redis does not allow it together with user directives");
         }
         self.users = UserLines::of_acl_file();
         let path = self.folder.join(String::from_utf8_lossy(&path).as_ref());

@@ -161,7 +161,9 @@ pub(super) fn convert_number(row: &SettingSpec, number: u64, notes: &mut Vec<Str
         _ => {
             let counts = GroupConfig::EFFECTIVE_DOWN_AFTER_MS_MIN;
             if name == DOWN_AFTER.name && number < counts {
-                notes.push(format!("{name}: values below {counts} milliseconds are treated as {counts}"));
+                notes.push(format!(
+                    "{name}: values below {counts} milliseconds are treated as {counts}"
+                ));
             }
             Ok(number)
         }

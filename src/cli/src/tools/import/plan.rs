@@ -394,7 +394,9 @@ fn stays_elsewhere(standing: &ExistingGroup, new: &NewGroup, options: &ImportOpt
     if options.replace {
         let is_lost = !standing.setting(AUTH_PASS.name).is_empty() && !new.settings.iter().any(password);
         return is_lost.then(|| {
-            format!("the cluster has it at {from} with a password, which --replace would lose: specify --auth-pass-file")
+            format!(
+                "the cluster has it at {from} with a password, which --replace would lose: specify --auth-pass-file"
+            )
         });
     }
     let why = if matches!(primary, SentinelEndpoint::Ip(address) if standing.replicas.contains(address)) {

@@ -309,8 +309,12 @@ impl ImportRequests for NodeClient {
         for user in users.iter().filter(|user| !user.is_done()) {
             let words: Vec<Bytes> = user.request().into_iter().map(Bytes::from).collect();
             let answers = call(&mut self.link, &[words]).await;
-            let answers =
-                answers.with_context(|| format!("user {} may or may not have been imported: run the command again", user.name))?;
+            let answers = answers.with_context(|| {
+                format!(
+                    "user {} may or may not have been imported: run the command again",
+                    user.name
+                )
+            })?;
             match error_text(&answers[0]) {
                 None => say(&format!("user {}: done\n", user.name)),
                 Some(refusal) => {

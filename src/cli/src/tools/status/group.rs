@@ -69,9 +69,7 @@ fn instances(rows: &[InstanceRow]) -> String {
         ("HOST NAME", ColumnAlign::Left, &|row| row.host_name.clone()),
         ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
         ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
-        ("LAG", ColumnAlign::Right, &|row| {
-            lag(row.behind_bytes, row.behind_ms)
-        }),
+        ("LAG", ColumnAlign::Right, &|row| lag(row.behind_bytes, row.behind_ms)),
         ("KEYS", ColumnAlign::Right, &|row| {
             if_up(row, row.keys.map_or_else(String::new, |keys| keys.to_string()))
         }),

@@ -196,7 +196,9 @@ async fn ask<T: Document + DeserializeOwned>(
     };
     faults.iter().for_each(|fault| complain!("cfgserver: {fault}"));
     if !best.1 {
-        complain!("cfgserver: the leader is not responding: data that only the leader has, such as failing proxies, is missing");
+        complain!(
+            "cfgserver: the leader is not responding: data that only the leader has, such as failing proxies, is missing"
+        );
     }
     Ok(best)
 }

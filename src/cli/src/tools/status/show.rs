@@ -194,7 +194,9 @@ fn pools(status: &FleetStatus, detail: PlanDetail, rows_max: usize, more: &str) 
         ("POOL", ColumnAlign::Left, &|pool| pool.name.clone()),
         ("SERVERS", ColumnAlign::Right, &|pool| pool.servers.to_string()),
         ("OK", ColumnAlign::Right, &|pool| pool.groups.ok.to_string()),
-        ("NO REPLICA", ColumnAlign::Right, &|pool| pool.groups.one_copy.to_string()),
+        ("NO REPLICA", ColumnAlign::Right, &|pool| {
+            pool.groups.one_copy.to_string()
+        }),
         ("NO PRIMARY", ColumnAlign::Right, &|pool| {
             pool.groups.no_primary.to_string()
         }),
@@ -357,9 +359,7 @@ fn replicas(status: &FleetStatus, detail: PlanDetail) -> String {
     let columns: &[Column<'_, ReplicaRow>] = &[
         ("REPLICA", ColumnAlign::Left, &|row| row.address.clone()),
         ("GROUP", ColumnAlign::Left, &|row| row.group.clone()),
-        ("LAG", ColumnAlign::Right, &|row| {
-            lag(row.behind_bytes, row.behind_ms)
-        }),
+        ("LAG", ColumnAlign::Right, &|row| lag(row.behind_bytes, row.behind_ms)),
         ("STATE", ColumnAlign::Left, &|row| {
             replication_label(row.state).to_owned()
         }),
@@ -509,7 +509,11 @@ pub(super) fn regions(status: &FleetStatus) -> String {
     }
     for region in status.regions.iter().filter(|region| region.away > 0) {
         let groups_are = count_are(region.away, "group");
-        _ = writeln!(text, "{groups_are} outside home region {}: cfgserver region home", name(region));
+        _ = writeln!(
+            text,
+            "{groups_are} outside home region {}: cfgserver region home",
+            name(region)
+        );
     }
     for region in &status.regions {
         for (keeper, groups) in &region.keepers {

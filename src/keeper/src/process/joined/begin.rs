@@ -88,7 +88,10 @@ pub(super) async fn start_relay(
 ) -> Result<StartedRelay, RelayStopReason> {
     // A claim stops the last relay, and is a write: none is made while this one cannot run.
     if let Some(side) = pair.sides.iter().find(|side| side.keepers.is_empty()) {
-        return Err(RelayStopReason::Fault(format!("no keeper in {} is reachable", side.region)));
+        return Err(RelayStopReason::Fault(format!(
+            "no keeper in {} is reachable",
+            side.region
+        )));
     }
     let ((mut one, scripts), (mut other, other_scripts)) =
         tokio::try_join!(prepare(keeper, pair, 0), prepare(keeper, pair, 1))?;

@@ -92,9 +92,7 @@ pub(super) async fn stream_head(link: &mut Link) -> anyhow::Result<(String, u64,
 
 async fn event_setting(link: &mut Link) -> anyhow::Result<String> {
     let reply = ask(link, request(["CONFIG", "GET", SETTING]), REPLY_TIMEOUT).await?;
-    Ok(setting_value(&reply)
-        .context("cannot read its settings")?
-        .to_owned())
+    Ok(setting_value(&reply).context("cannot read its settings")?.to_owned())
 }
 
 /// Enables the keyspace events that notes need, and returns the resulting setting. A value from the

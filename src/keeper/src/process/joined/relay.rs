@@ -477,9 +477,7 @@ impl RelayLoop<'_> {
             self.backlog = Some(match opening.await {
                 Ok(feed) => feed,
                 Err(OpenStreamError::Gone) => {
-                    return Err(RelayStopReason::Restart(
-                        "unsent writes are no longer in the history",
-                    ));
+                    return Err(RelayStopReason::Restart("unsent writes are no longer in the history"));
                 }
                 Err(OpenStreamError::Fault(why)) => return Err(RelayStopReason::Fault(why)),
             });

@@ -72,7 +72,10 @@ impl KeeperStream {
         tls: &Tls,
     ) -> Result<Self, OpenStreamError> {
         if side.keepers.is_empty() {
-            return Err(OpenStreamError::Fault(format!("no keeper in {} is reachable", side.region)));
+            return Err(OpenStreamError::Fault(format!(
+                "no keeper in {} is reachable",
+                side.region
+            )));
         }
         // For each keeper, why it could not answer with any password.
         let mut faults = BTreeMap::<Address, Option<String>>::new();

@@ -259,7 +259,11 @@ impl<'a> SlotRun<'a> {
                 SlotStep::Take(words) => takes.extend(words.iter().map(with_slot)),
                 SlotStep::Tell(words) => tells.extend(words.iter().map(with_slot)),
                 SlotStep::Carry { from, to } => carries.push((*slot, *from, *to)),
-                SlotStep::Lost => _ = self.stuck.insert(*slot, format!("no owner can be determined for slot {slot}")),
+                SlotStep::Lost => {
+                    _ = self
+                        .stuck
+                        .insert(*slot, format!("no owner can be determined for slot {slot}"))
+                }
                 SlotStep::Closed(_) => {}
             }
         }

@@ -238,7 +238,9 @@ pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<DurationMs>) -> V
         .map(|ms| format!(", about {} left", about(ms)))
         .unwrap_or_default();
     let counts = counts.join(", ");
-    let mut lines = vec![format!("{groups_are} not yet in the desired state: {counts}{lacked}{left}")];
+    let mut lines = vec![format!(
+        "{groups_are} not yet in the desired state: {counts}{lacked}{left}"
+    )];
     lines.extend(of(MembersPhase::Held).flat_map(|row| row.waits.iter().map(|why| row.held_line(why))));
     lines.extend(of(MembersPhase::Copying).map(|row| {
         let (sources, targets) = (row.sources.join(", "), row.joining.join(", "));

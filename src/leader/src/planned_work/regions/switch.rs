@@ -289,7 +289,9 @@ impl SwitchPlan {
         }
         if self.taken_back > 0 {
             let groups_stay = count_with_verb(self.taken_back, "group", ["stays", "stay"]);
-            lines.push(format!("{groups_stay} {there}: the previous region switchover is cancelled"));
+            lines.push(format!(
+                "{groups_stay} {there}: the previous region switchover is cancelled"
+            ));
         }
         lines.extend(super::deciding_line(&self.joined, &self.to));
         if self.proxies > 0 {

@@ -91,7 +91,8 @@ pub fn check_takeover(
     let regions = match regions {
         Ok(regions) if request.to != request.lost => regions,
         Ok(_) => {
-            plan.refused.push(format!("{} cannot take over from itself", request.to));
+            plan.refused
+                .push(format!("{} cannot take over from itself", request.to));
             return (plan, takeover);
         }
         Err(why) => {
@@ -147,8 +148,10 @@ pub fn check_takeover(
         plan.unseen_ms = plan.unseen_ms.max(unseen_ms);
     }
     if state.header().standing.is_observe_only() {
-        plan.refused
-            .push("this cluster has been in observe-only mode since it was restored or recovered: cfgserver changes resume".to_owned());
+        plan.refused.push(
+            "this cluster has been in observe-only mode since it was restored or recovered: cfgserver changes resume"
+                .to_owned(),
+        );
     }
     if let Some(first) = answering.first() {
         plan.refused.push(format!(

@@ -269,7 +269,8 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
     let (parts, waits) = steps_with("8.8.0");
     assert!(parts, "{waits}");
     let (parts, waits) = steps_with("7.0.15");
-    let why = format!("{FORMER} runs an older version than {KEPT} and could not replicate from it: upgrade {FORMER} first");
+    let why =
+        format!("{FORMER} runs an older version than {KEPT} and could not replicate from it: upgrade {FORMER} first");
     assert!(!parts && waits.contains(&why), "{waits}");
 }
 

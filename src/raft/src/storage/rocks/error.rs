@@ -35,9 +35,7 @@ pub enum OpenError {
     #[error("data directory {dir:?} is not empty: choose a new one")]
     NotEmpty { dir: PathBuf },
     /// Populating a new directory, as in a restore, was interrupted.
-    #[error(
-        "data directory {dir:?} is incomplete because a restore was interrupted: empty it and restore again"
-    )]
+    #[error("data directory {dir:?} is incomplete because a restore was interrupted: empty it and restore again")]
     Unfinished { dir: PathBuf },
     /// The marker file is there, but the database is gone.
     #[error(

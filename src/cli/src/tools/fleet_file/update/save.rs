@@ -61,7 +61,10 @@ fn save(sources: &[SourceFile], changed: &[SourceFile]) -> anyhow::Result<()> {
     }
     for source in sources {
         if fs::read(&source.path).ok().as_ref() != Some(&source.content) {
-            bail!("{} was modified in the meantime: run the command again", source.path.display());
+            bail!(
+                "{} was modified in the meantime: run the command again",
+                source.path.display()
+            );
         }
     }
     for (file, pending) in changed.iter().zip(pending) {

@@ -104,7 +104,10 @@ fn every_refused_line_is_told_with_its_number_and_without_its_words() {
             "port: wrong number of arguments (Redis only allows comments on their own line)",
         ),
         ("include", "include: wrong number of arguments"),
-        ("sentinel monitor a 10.0.0.1 6379", "wrong number of arguments: expected 4"),
+        (
+            "sentinel monitor a 10.0.0.1 6379",
+            "wrong number of arguments: expected 4",
+        ),
         (
             "sentinel monitor b 10.0.0.1 6379 2 # x",
             "wrong number of arguments: expected 4 (Redis only allows comments on their own line)",

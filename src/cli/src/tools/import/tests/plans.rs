@@ -80,8 +80,7 @@ fn scripts_are_taken_over_where_the_nodes_run_them() {
     let plan = ImportPlan::new(&parsed(&text), &present, &ImportOptions::default());
     assert!(plan.is_done(), "{}", plan.to_text());
     assert!(
-        plan.to_text()
-            .contains("note: client-reconfig-script is not imported"),
+        plan.to_text().contains("note: client-reconfig-script is not imported"),
         "{}",
         plan.to_text()
     );
@@ -246,7 +245,9 @@ fn what_the_cluster_cannot_have_is_refused() {
     let plan = ImportPlan::new(&parsed(&both), &empty(3), &ImportOptions::default());
     assert!(plan.is_refused());
     assert!(matches!(&plan.groups[0].change, ImportChange::Monitor(new) if new.replaces.is_none()));
-    assert!(matches!(&plan.groups[1].change, ImportChange::Refused(why) if why.contains("group a has the same address")));
+    assert!(
+        matches!(&plan.groups[1].change, ImportChange::Refused(why) if why.contains("group a has the same address"))
+    );
 }
 
 #[test]

@@ -149,8 +149,7 @@ fn refused_lines_can_be_skipped_and_are_told() {
     let source = read(&format!("{TWO}dance on\n")).skip_refused();
     let text = ImportPlan::new(&source, &empty(3), &ImportOptions::default()).to_text();
     assert!(
-        text.contains("  line 3: refused, unknown Redis or Sentinel directive\n")
-            && text.contains("+ b: monitor"),
+        text.contains("  line 3: refused, unknown Redis or Sentinel directive\n") && text.contains("+ b: monitor"),
         "{text}"
     );
 }

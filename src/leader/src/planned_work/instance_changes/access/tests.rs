@@ -115,7 +115,10 @@ fn an_instance_does_not_join_without_what_the_nodes_cannot_read_or_set() {
     };
     let mut watched = group();
     watched.config.auth_user = "watcher".to_owned();
-    assert!(fault(&watched, &unread, &with_password("another")).contains("is not allowed to read the password of the primary"));
+    assert!(
+        fault(&watched, &unread, &with_password("another"))
+            .contains("is not allowed to read the password of the primary")
+    );
     let hardened = AccessConfig {
         password: Some(Password::default()),
         replica_password: Some(Password::from("key".to_owned())),
