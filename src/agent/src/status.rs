@@ -298,7 +298,7 @@ impl AgentStatus {
             let restarts = child.restarts;
             line(
                 "proxy",
-                format!("{process}, {restarts} restarts after an exit{last_exit}"),
+                format!("{process}, restarts after an exit: {restarts}{last_exit}"),
             );
         }
         if let Some(hook) = &output.hook {

@@ -444,7 +444,7 @@ mod tests {
         let warnings = || checked(&[&new, &former]).unwrap().warnings();
         assert!(matches!(warnings().as_slice(), [one] if one.contains("hold the same secret")));
         std::fs::write(former_file.path(), "basil").unwrap();
-        assert!(matches!(warnings().as_slice(), [one] if one.contains("is accepted too")));
+        assert!(matches!(warnings().as_slice(), [one] if one.contains("is still accepted")));
         assert!(checked(&[&new]).unwrap().warnings().is_empty());
     }
 

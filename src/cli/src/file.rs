@@ -138,7 +138,7 @@ mod tests {
             ("node-id = 1\nnode-id = 1\n", 2, "duplicate key"),
             ("node-id =", 1, ""),
             ("stall-ms = 200\nnode-id =\u{a0}1", 2, "U+00A0"),
-            ("node-id = ${NODE}", 1, "a placeholder"),
+            ("node-id = ${NODE}", 1, "unexpanded placeholder"),
         ] {
             let error = read(text).unwrap_err();
             assert!(error.starts_with(&format!("a.toml line {line}: ")), "{error}");

@@ -12,14 +12,14 @@ named_enum! {
     #[serde(rename_all = "lowercase")]
     pub enum LogLevel {
         Error = "error",
-        /// Also conditions that can lead to errors.
+        /// Errors and warnings.
         Warn = "warn",
-        /// Also important events.
+        /// Adds important events.
         #[default]
         Info = "info",
-        /// Also the reasons for decisions.
+        /// Adds the reasons for decisions.
         Debug = "debug",
-        /// Also every step.
+        /// Adds every step.
         Trace = "trace",
     }
 

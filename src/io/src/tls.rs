@@ -57,7 +57,7 @@ pub enum AuthClients {
     Yes,
     #[default]
     No,
-    /// A client may have no certificate, but not a wrong one.
+    /// A client certificate is optional, but must be valid if presented.
     Optional,
 }
 

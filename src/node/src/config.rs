@@ -175,7 +175,7 @@ pub enum ProtectedMode {
 /// When a node answers lookups. It always answers them from the state that it has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum ReadPolicy {
-    /// Always, also without a majority.
+    /// Always, even without a majority.
     #[default]
     Applied,
     /// Only while a majority is known to be in contact with the leader.

@@ -85,7 +85,7 @@ mod tests {
             "SUNIONSTORE with many keys"
         );
         let long = format!("MSETNX{}", " k v".repeat(ARGS_MAX));
-        assert_eq!(why(&long).unwrap(), "MSETNX with more than 7000 words");
+        assert_eq!(why(&long).unwrap(), "MSETNX with more than 7000 arguments");
         let unit = ["SET k 0 PXAT 5", "INCRBY k 1"].map(|command| {
             StreamItem::Write(WriteCommand::of(command.split(' ').map(bytes::Bytes::from).collect()).unwrap())
         });

@@ -139,7 +139,7 @@ fn an_error_has_the_line_of_the_fault() {
             "must be a whole number from 0 to 3600000",
         ),
         ("nodes = [\"a:1\"]\n[hook]\ncommand = \"x\"\n", 3, "invalid type"),
-        ("nodes = [\"a:1\"]\n[groups]\na = \"b c\"\n", 3, "a group name is"),
+        ("nodes = [\"a:1\"]\n[groups]\na = \"b c\"\n", 3, "a group name must be"),
         (
             "nodes = [\"a:1\"]\n[proxy]\nkind = \"haproxy\"\n",
             3,
@@ -207,7 +207,7 @@ fn the_encoding_of_the_file_makes_no_difference() {
     let hidden = load(b"nodes =\xc2\xa0[\"a:1\"]\n").unwrap_err().to_string();
     assert!(hidden.contains("line 1: ") && hidden.contains("U+00A0"), "{hidden}");
     let foreign = load(b"\nnodes = [\"caf\xe9:1\"]\n").unwrap_err().to_string();
-    assert!(foreign.contains("line 2: a character is not in UTF-8"), "{foreign}");
+    assert!(foreign.contains("line 2: invalid UTF-8 character"), "{foreign}");
 }
 
 #[test]

@@ -245,7 +245,7 @@ impl FormerPrimaryState {
                 }
                 Some(KillOutcome::Some(connections)) => {
                     if *connections > 0 {
-                        info!(target: "cfgserver::agent", %address, connections, "closed connections to an old primary");
+                        info!(target: "cfgserver::agent", %address, connections, "connections to a former primary closed");
                     }
                     // A primary that hung may answer late, and has closed the connections all the same.
                     let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;

@@ -25,6 +25,7 @@ Exit codes: 0 printed, 1 refused, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub struct SplitOptions {
+    /// Pool to split
     #[arg(value_name = "POOL")]
     pool: String,
     /// Factor by which to multiply the number of groups

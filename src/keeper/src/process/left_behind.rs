@@ -169,7 +169,7 @@ pub(super) async fn recover_lost_writes(keeper: Arc<Keeper>) {
             Ok(Ok(found)) => {
                 for (name, lost) in &found {
                     let (writes, file) = (lost.count.writes, &lost.file);
-                    info!(target: "cfgserver::keeper", group = %name, writes, file, "saved the writes lost in a failover");
+                    info!(target: "cfgserver::keeper", group = %name, writes, file, "saved what a switch has lost");
                 }
                 lock(&keeper.lost).extend(found);
             }

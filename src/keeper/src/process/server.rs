@@ -276,7 +276,7 @@ async fn synchronise(
         _ => match copy::forward_full_resync(keeper, &kept, address, replica, &mut stream).await {
             Ok(begin) => begin,
             Err(why) => {
-                warn!(target: "cfgserver::keeper", group = %kept.name, why, "cannot forward a full resync");
+                warn!(target: "cfgserver::keeper", group = %kept.name, why, "full resync failed: no copy was passed on");
                 return Ok(());
             }
         },

@@ -105,7 +105,7 @@ export function begin(key, rows, few, leftOut = 0) {
   return [
     rows.slice(0, length),
     hidden > 0 && h('button', { type: 'button', onclick: more }, `Show more (${hidden + leftOut} left)`),
-    hidden <= 0 && leftOut > 0 && h('p', { class: 'dim' }, `${leftOut} more are not listed.`),
+    hidden <= 0 && leftOut > 0 && h('p', { class: 'dim' }, `${leftOut} more not listed.`),
   ];
 }
 

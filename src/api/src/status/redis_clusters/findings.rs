@@ -271,7 +271,7 @@ impl Findings<'_> {
                     format_duration(ms.max(1_000))
                 )
             }
-            Ok(spare) => format!("; {spare} will replace it in {}", format_duration(ms.max(1_000))),
+            Ok(spare) => format!("; {spare} replaces it in {}", format_duration(ms.max(1_000))),
             Err(why) => format!("; it is not being replaced: {why}"),
         }
     }

@@ -520,7 +520,7 @@ pub(super) fn regions(status: &FleetStatus) -> String {
             let groups = count(*groups, "group");
             _ = writeln!(
                 text,
-                "Keeper {keeper} forwards the writes of {groups} in {}.",
+                "Keeper {keeper} passes the writes of {groups} in {} to the other regions.",
                 name(region)
             );
         }

@@ -171,7 +171,7 @@ impl PlannedWorkReconciler {
             .membership(group.id)
             .is_some_and(|membership| membership.is_active())
         {
-            looked.reasons.add(&group.name, "waiting for new instances to join");
+            looked.reasons.add(&group.name, "new instances join first");
             return None;
         }
         if let Some(why) = self.move_blocker(fleet, &group) {
@@ -335,7 +335,7 @@ impl PlannedWorkReconciler {
                 .filter(|membership| membership.is_active());
             if joins.is_some() {
                 // It would have to copy all keys if too many are deleted meanwhile.
-                looked.reasons.add(&group.name, "waiting for new instances to join");
+                looked.reasons.add(&group.name, "new instances join first");
                 continue;
             }
             if let Some(fault) = &progress.fault {

@@ -133,7 +133,7 @@ fn every_refused_line_is_told_with_its_number_and_without_its_words() {
         ),
         (
             "sentinel monitor \"a b\" 10.0.0.1 1 2",
-            "a group name is 1 to 255 bytes of printable ASCII without space and comma",
+            "a group name must be 1 to 255 bytes of printable ASCII without spaces or commas",
         ),
         (
             "sentinel auth-pass b hush",

@@ -40,7 +40,7 @@ fn a_name_that_no_group_can_have_here_refuses_that_group_only() {
                 sentinel failover-timeout \u{fc}ber 7\n";
     let text = plan(text, &ImportOptions::default()).to_text();
     assert!(
-        text.contains("+ a: monitor") && text.contains("! \u{fc}ber: refused, line 2: a group name is"),
+        text.contains("+ a: monitor") && text.contains("! \u{fc}ber: refused, line 2: a group name must be"),
         "{text}"
     );
 }
@@ -109,19 +109,19 @@ fn what_cannot_be_seen_is_named_once() {
         ),
         (
             "sentinel monitor a 10.0.0.1 6379 ${QUORUM}\nsentinel auth-pass a x",
-            "a placeholder",
+            "unexpanded placeholder",
         ),
         (
             "sentinel monitor ${NAME} 10.0.0.1 6379 2\nsentinel auth-pass ${NAME} x",
-            "a placeholder",
+            "unexpanded placeholder",
         ),
         (
             "sentinel monitor a 10.0.0.1 6379 2\nsentinel auth-pass a ${PASSWORD}",
-            "a placeholder",
+            "unexpanded placeholder",
         ),
         (
             "sentinel monitor a {{ host }} 6379 2\nsentinel auth-pass a x",
-            "a placeholder",
+            "unexpanded placeholder",
         ),
     ] {
         let faults = parse_conf(text.as_bytes()).expect_err(text);
