@@ -149,8 +149,8 @@ fn a_file_or_folder_that_cannot_be_used_is_refused_and_stays_as_it_is() {
         assert!(text.contains(why), "{text}");
         assert!(!folder.exists());
     };
-    refused(&sealed, &[], "give its key with --key-file");
-    refused(&sealed, &["--key-file", &other], "another key");
+    refused(&sealed, &[], "specify its key with --key-file");
+    refused(&sealed, &["--key-file", &other], "a different key");
     let torn = world.folder().join("torn");
     fs::write(&torn, &content[..content.len() - 9]).unwrap();
     refused(&torn, &[], "torn or damaged");
@@ -177,7 +177,7 @@ fn a_file_or_folder_that_cannot_be_used_is_refused_and_stays_as_it_is() {
     let started = cfgserver().args(options).arg(&folder).output().unwrap();
     let (code, text) = shown(&started);
     assert_eq!(code, 1, "{text}");
-    assert!(text.contains("never completed"), "{text}");
+    assert!(text.contains("is incomplete because a restore was interrupted"), "{text}");
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn an_instance_joins_with_the_password_and_the_users_of_its_group_and_its_own_se
     let new = Redis::start(&lab, &["replica-serve-stale-data no"]);
     let address = format!("127.0.0.1:{}", new.port);
     let refused = node.call(&["CFG", "REPLICA", "ADD", "alpha", &address]);
-    assert!(refused.text().contains("lets everybody in"), "{refused}");
+    assert!(refused.text().contains("requires no authentication"), "{refused}");
     new.set_password("secret");
     ask(&["CFG", "REPLICA", "ADD", "alpha", &address]);
     wait_until("it has joined", FAILOVER, || {

@@ -50,11 +50,11 @@ fn import_and_export_log_in_and_say_what_is_missing() {
         assert!(error.contains(reason) && !error.contains("-password "), "{error}");
     };
     let import = ["import", &conf, "--to", &place, "--apply"];
-    refused(run(&import, &[]), "the node asks for a password: --node-password-file");
+    refused(run(&import, &[]), "the node requires a password: --node-password-file");
     let wrongly = [&import[..], &["--to-password-file", &wrong]].concat();
     refused(
         run(&wrongly, &[]),
-        "refuses user default or the password: --node-password-file",
+        "rejected user default or its password: --node-password-file",
     );
     let done = run(&[&import[..], &["--to-password-file", &right]].concat(), &[]);
     assert!(done.status.success(), "{}", text(&done.stderr));
@@ -66,7 +66,7 @@ fn import_and_export_log_in_and_say_what_is_missing() {
     );
 
     let export = ["export", "--from", &place];
-    refused(run(&export, &[]), "the node asks for a password: --node-password-file");
+    refused(run(&export, &[]), "the node requires a password: --node-password-file");
     let done = run(&export, &[("CFGSERVER_NODES_PASSWORD_FILE", &right)]);
     assert!(
         text(&done.stdout).contains("sentinel monitor alpha"),
@@ -89,7 +89,7 @@ fn the_agent_logs_in_and_reads_an_exchanged_password_from_its_file() {
     let mut agent = Agent::new(&world, &[node.port], hook);
     agent.start();
     wait_until("the agent says that it lacks a password", SOON, || {
-        agent.logged(&["the node asks for a password: password-file"]) == 1
+        agent.logged(&["the node requires a password: password-file"]) == 1
     });
     agent.terminate();
     let file = world.secret("follower-password", "first-password");
@@ -102,7 +102,7 @@ fn the_agent_logs_in_and_reads_an_exchanged_password_from_its_file() {
     set_user(&node, "follower", &[">second-password", "<first-password"]);
     node.call(&["CLIENT", "KILL", "USER", "follower"]);
     wait_until("the former password is refused", SOON, || {
-        agent.logged(&["refuses user follower or the password: password-file"]) > 0
+        agent.logged(&["rejected user follower or its password: password-file"]) > 0
     });
     world.secret("follower-password", "second-password");
     wait_until("the agent has logged in again", SOON, || {
@@ -158,13 +158,13 @@ fn a_lost_password_is_replaced_on_all_nodes_with_access_to_one_data_directory() 
     });
     refused(
         reset(&cluster.nodes[leader], &[]),
-        "no node runs with the data directory",
+        "no node is running with data directory",
     );
     let elsewhere = cfgserver()
         .args(["reset-password", "--data-dir", "/"])
         .output()
         .unwrap();
-    refused(elsewhere, "is no data directory of cfgserver");
+    refused(elsewhere, "is not a cfgserver data directory");
 }
 
 #[test]

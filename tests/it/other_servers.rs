@@ -111,7 +111,7 @@ fn a_server_that_is_no_node_is_sent_nothing() {
     ask_all(&world, parrot.port, |line, code, text| {
         assert_eq!(code, 1, "{line}: {text}");
         assert!(
-            text.contains("not a cfgserver node: a Redis server replies there"),
+            text.contains("not a cfgserver node: a Redis server is listening there"),
             "{line}: {text}"
         );
         let heard = parrot.heard();

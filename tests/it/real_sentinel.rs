@@ -174,7 +174,7 @@ fn a_command_that_meets_a_sentinel_calls_it_so() {
     let place = format!("127.0.0.1:{}", sentinel.port);
     let output = cfgserver().args(["status", "--node", &place]).output().unwrap();
     let (code, text) = shown(&output);
-    let expected = "not a cfgserver node: a Redis Sentinel replies there";
+    let expected = "not a cfgserver node: a Redis Sentinel is listening there";
     assert!(code == 1 && text.contains(expected), "{code} {text}");
 }
 

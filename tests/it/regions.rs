@@ -119,7 +119,7 @@ fn each_pool_returns_to_its_home_by_one_command_or_by_a_failover() {
     let groups = [pair(&lab, EAST, WEST), pair(&lab, EAST, WEST)];
     let node = in_regions(&lab, &groups.each_ref().map(<[Redis; 2]>::each_ref).each_ref());
     let (code, text) = region(&node, &["home", "--yes"]);
-    assert!(code == 1 && text.contains("no pool has a home"), "{code} {text}");
+    assert!(code == 1 && text.contains("no pool has a home region"), "{code} {text}");
     let pool = |home: &str, group: &str| {
         format!("[pools.carts-{home}]\nhome = \"{home}\"\nservers = [{{ name = \"s1\", group = \"{group}\" }}]\n")
     };
@@ -135,7 +135,7 @@ fn each_pool_returns_to_its_home_by_one_command_or_by_a_failover() {
     );
     let primaries = || ["orders-0", "orders-1"].map(|group| primary(&node, group));
     let (_, table) = region(&node, &[]);
-    assert!(table.contains("1 group is away from nj"), "{table}");
+    assert!(table.contains("1 group is outside home region nj"), "{table}");
 
     // Both are away now, and return in opposite directions.
     let (code, text) = region(&node, &["switch", "nj", "--pool", "carts-bj", "--yes"]);
@@ -147,7 +147,7 @@ fn each_pool_returns_to_its_home_by_one_command_or_by_a_failover() {
     let (code, text) = region(&node, &["home", "--yes"]);
     assert_eq!((code, primaries()), (0, [EAST, WEST].map(str::to_owned)), "{text}");
     assert_eq!(groups[0][0].call(&["GET", "last"]).text(), "write");
-    assert_eq!(region(&node, &["home"]), (0, "all primaries are at home\n".to_owned()));
+    assert_eq!(region(&node, &["home"]), (0, "all primaries are in the home region\n".to_owned()));
 
     wait_until("the switch away is possible", SOON, || {
         region(&node, &["switch", "bj", "--yes"]).0 == 0

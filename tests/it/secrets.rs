@@ -51,7 +51,7 @@ fn the_cluster_secret_is_exchanged_while_any_two_nodes_keep_a_majority() {
     for node in &cluster.nodes {
         let log = node.log_text();
         assert!(!log.contains("wrong cluster secret"), "node {} refused a peer", node.id);
-        assert!(log.contains("the former cluster secret is accepted too"), "{log}");
+        assert!(log.contains("the previous cluster secret is still accepted"), "{log}");
     }
 }
 

@@ -159,7 +159,7 @@ fn split(prepare: impl FnOnce(&mut Cluster)) {
     let (began, mut cleans_since) = (now(), None);
     let mut is_done = |node: &Node| {
         let left = node.try_call(&["CFG", "CHANGES"]).map(|lines| lines.to_string());
-        if left.as_ref().is_some_and(|left| left.contains("delete the keys")) {
+        if left.as_ref().is_some_and(|left| left.contains("are deleting each other's keys")) {
             cleans_since.get_or_insert_with(now);
         }
         let primary = node.primary_of("sigma-b-s1");
@@ -222,7 +222,7 @@ fn apply(node: &Node, world: &Lab, text: &str, more: &[&str]) {
     let (code, applied) = shown(&applied.unwrap());
     assert!(code == 0 && applied.contains("sigma-b-s1   from sigma-s1"), "{applied}");
     assert!(
-        applied.contains("50 % of sigma go to new groups, with their data"),
+        applied.contains("50 % of sigma move to new groups, with their data"),
         "{applied}"
     );
 }

@@ -231,7 +231,7 @@ fn groups_of_a_sentinel_that_speaks_only_tls_are_imported() {
     let refused = import(&[]);
     let fault = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(
-        fault.contains("it speaks TLS only: --from-tls --tls-ca-cert-file FILE"),
+        fault.contains("it accepts only TLS: use --from-tls --tls-ca-cert-file FILE"),
         "{fault}"
     );
     let (ca, certificate, key) = (secured.authority.ca(), &secured.certificate, &secured.key);

@@ -120,7 +120,7 @@ fn a_host_is_drained_under_writers_rebooted_and_gets_its_primaries_back() {
     let (code, text) = run(&cluster.nodes[1], &drain);
     let took = now() - began;
     assert_eq!(code, 0, "{text}");
-    assert!(text.contains("may be rebooted"), "{text}");
+    assert!(text.contains("can be rebooted"), "{text}");
     println!("{count} groups, {} proxies: drained in {took:?}\n{text}", proxies.len());
     for (number, group) in groups.iter().enumerate() {
         // The members take turns: the second host has every primary now.
@@ -182,6 +182,6 @@ fn assert_spreads(node: &Node, groups: &[Group]) {
     );
     let is_back = |(number, group): &(usize, &Group)| node.primary_of(&group.name) == group.members[number % 2].port;
     assert_eq!(groups.iter().enumerate().filter(is_back).count(), half);
-    let even = "primaries are spread evenly\n".to_owned();
+    let even = "primaries are evenly balanced\n".to_owned();
     assert_eq!(run(node, &["balance", "--check"]), (0, even));
 }

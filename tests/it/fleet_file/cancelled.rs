@@ -111,7 +111,7 @@ fn a_file_replaces_a_later_ring_of_proxies_only_if_it_is_meant() {
     let (code, text) = cluster.refusal(&file);
     assert_eq!(code, "MOVESKEYS");
     for part in [
-        "proxy 10.9.0.1:22121 and 1 more run a later ring of pool p",
+        "proxy 10.9.0.1:22121 and 1 more run a newer ring for pool p",
         "cfgserver apply fleet.toml --allow-key-moves p",
     ] {
         assert!(text.contains(part), "{text}");

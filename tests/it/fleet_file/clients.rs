@@ -32,11 +32,11 @@ fn every_fault_of_clients_has_its_line() {
         (3, "\"10.1.0.7\" = \"x\"", "10.1.0.7: expected \"r\", \"w\" or \"rw\""),
         (3, "\"10.1.0.7\" = true", "10.1.0.7: expected \"r\", \"w\" or \"rw\""),
         (3, "10.1.0.7 = \"r\"", "an address needs quotes"),
-        (3, "\"10.9.0.7/32\" = \"r\"", "10.9.0.7 is there twice"),
+        (3, "\"10.9.0.7/32\" = \"r\"", "10.9.0.7 is listed twice"),
         (
             2,
             "\"10.9.0.0/24\" = \"rw\"",
-            "10.9.0.7 is a part of 10.9.0.0/24, which has other rights",
+            "10.9.0.7 is part of 10.9.0.0/24, which has different permissions",
         ),
         (
             3,
@@ -77,8 +77,8 @@ fn other_clients_are_a_change_of_the_pool_and_not_of_its_ring() {
     let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     for part in [
         "~ pool sigma: 2 values\n    clients 10.1.0.0/24 rw (new)\n    clients 10.9.0.7 r (new)\n",
-        "keys       none change their server",
-        "clients protects nothing behind other proxies than BDRP.",
+        "keys       none are remapped",
+        "The clients option has no effect on proxies other than BDRP.",
     ] {
         assert!(shown.contains(part), "{shown}");
     }
@@ -104,7 +104,7 @@ fn other_clients_are_a_change_of_the_pool_and_not_of_its_ring() {
     assert!(shown.contains("~ pool sigma: clients 10.9.0.7 rw (removed)"), "{shown}");
     assert_eq!(
         none.mind,
-        ["BDRP keeps its last list of clients for sigma until it runs without -w."]
+        ["BDRP keeps its last client allowlist for sigma until it is started without -w."]
     );
 }
 
@@ -122,8 +122,8 @@ fn a_plan_names_proxies_that_cannot_refuse_clients() {
     // They stay open.
     let (plan, _) = cluster.plan(&request(&with(CLIENTS)));
     let expected = [
-        "clients protects nothing behind 10.0.0.5:22121, 10.0.0.6:22121, 1 more: only BDRP refuses others.",
-        "BDRP at 10.0.0.8:22121 has one list of clients for the pools sigma and tau, which differ: it keeps its old one.",
+        "The clients option has no effect on 10.0.0.5:22121, 10.0.0.6:22121, 1 more: only BDRP enforces it.",
+        "BDRP at 10.0.0.8:22121 shares one client allowlist between pools sigma and tau, but their lists differ: it keeps the old one.",
     ];
     assert_eq!(plan.mind, expected);
 }

@@ -101,7 +101,7 @@ fn a_fleet_may_stand_in_several_files() {
     assert_eq!(parse(&files).unwrap().fleet, good(FLEET).fleet);
     let twice = parse(&[source("a.toml", FLEET), source("b.toml", first)]).unwrap_err();
     assert!(
-        lines(&twice).contains("b.toml:11: pools sigma is in a.toml:11 already"),
+        lines(&twice).contains("b.toml:11: pools sigma is already defined at a.toml:11"),
         "{}",
         lines(&twice)
     );
@@ -137,12 +137,12 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
         (
             "= 3000",
             "= 3",
-            "fleet.toml:9: down-after-milliseconds: the unit is milliseconds, and the least is 10",
+            "fleet.toml:9: down-after-milliseconds: the unit is milliseconds, and the minimum is 10",
         ),
         (
             "\"murmur\"",
             "\"murmer\"",
-            "fleet.toml:12: hash: there is no 'murmer'; did you mean murmur?",
+            "fleet.toml:12: hash: unknown value 'murmer'; did you mean murmur?",
         ),
         (
             "hash-tag",
@@ -152,22 +152,22 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
         (
             "weight = 2",
             "weight = 0",
-            "fleet.toml:18: pool sigma: server 'server002' has the weight 0: write 1 or more",
+            "fleet.toml:18: pool sigma: server 'server002' has weight 0: use 1 or more",
         ),
         (
             "\"server002\"",
             "\"server001\"",
-            "fleet.toml:18: pool sigma: server 'server001' is there twice",
+            "fleet.toml:18: pool sigma: server 'server001' is listed twice",
         ),
         (
             "\"server002\"",
             "\"\"",
-            "fleet.toml:18: name: the name of a server is 1 to 260 bytes",
+            "fleet.toml:18: name: a server name must be 1 to 260 bytes",
         ),
         (
             "10.2.0.1:6402",
             "10.2.0.1:6401",
-            "fleet.toml:18: 10.2.0.1:6401 is an instance of sigma-server001 already",
+            "fleet.toml:18: 10.2.0.1:6401 is already an instance of sigma-server001",
         ),
         (
             "10.2.0.1:6402",
@@ -188,24 +188,24 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
         (
             "quorum = 2",
             "quorum = 2\nQuorum = 3",
-            "fleet.toml:25: quorum is there twice",
+            "fleet.toml:25: quorum is set twice",
         ),
         ("quorum = 2", "quorum =", "fleet.toml:24: "),
         ("quorum = 2", "quorum = \u{a0}2", "U+00A0"),
         (
             "quorum = 2",
             "auth-pass = \"secret\"",
-            "fleet.toml:24: auth-pass: a password does not belong in this file",
+            "fleet.toml:24: auth-pass: passwords cannot be stored in a fleet file",
         ),
         (
             "quorum = 2",
             "notification-script = \"/bin/a\"",
-            "fleet.toml:24: notification-script: this cannot be in the file",
+            "fleet.toml:24: notification-script: cannot be set in a fleet file",
         ),
         (
             "quorum = 2",
             "redis = 1",
-            "fleet.toml:24: expected [groups.orders-3.redis], with settings of Redis below",
+            "fleet.toml:24: expected [groups.orders-3.redis], followed by Redis settings",
         ),
         (
             "[zones]",
@@ -226,11 +226,11 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
     }
     let empty = lines(&read("[pools.sigma]\nservers = []\n").unwrap_err());
     assert!(
-        empty.contains("fleet.toml:1: pool sigma: a pool needs a server"),
+        empty.contains("fleet.toml:1: pool sigma: a pool needs at least one server"),
         "{empty}"
     );
     let both = read("[pools.a]\nservers = [ { name = \"x\", group = \"g\", instances = [\"10.0.0.1:1\"] } ]\n");
-    assert!(lines(&both.unwrap_err()).contains("fleet.toml:2: server x has instances and a group"));
+    assert!(lines(&both.unwrap_err()).contains("fleet.toml:2: server x has both instances and group"));
 }
 
 #[test]

@@ -221,7 +221,7 @@ fn a_change_that_moves_keys_needs_the_name_of_its_pool() {
     let (code, text) = cluster.refusal(&wanted);
     assert_eq!(code, "MOVESKEYS");
     assert!(text.contains("a new server in pool sigma moves 3"), "a third: {text}");
-    assert!(text.contains("of 2000 keys would be missing"), "{text}");
+    assert!(text.contains("of 2000 keys missing"), "{text}");
     assert!(
         text.contains("cfgserver apply fleet.toml --allow-key-moves sigma"),
         "{text}"
@@ -230,27 +230,27 @@ fn a_change_that_moves_keys_needs_the_name_of_its_pool() {
         (
             "[pools.sigma]",
             "[pools.sigma]\nhash = \"md5\"",
-            "another hash in pool sigma",
+            "changing the hash in pool sigma",
         ),
         (
             "server002\", instances = [\"10.1.0.1:6402\", \"10.2.0.1:6402\"]",
             "server2\", group = \"sigma-server002\"",
-            "another name for a server in pool sigma moves",
+            "renaming a server in pool sigma moves",
         ),
         (
             "[pools.sigma]",
             "[pools.sigma]\nhash-tag = \"{}\"",
-            "another hash tag in pool sigma",
+            "changing the hash tag in pool sigma",
         ),
         (
             "6402\"] }",
             "6402\"], weight = 3 }",
-            "another weight of server server002",
+            "changing the weight of server server002",
         ),
         (
             "server002\", instances = [\"10.1.0.1:6402\", \"10.2.0.1:6402\"]",
             "server002\", group = \"sigma-server001\"",
-            "another group for server server002",
+            "changing the group of server server002",
         ),
     ] {
         let (code, text) = cluster.refusal(&request(&FLEET.replace(before, after)));
@@ -270,7 +270,7 @@ fn another_order_of_servers_moves_nothing() {
     lines.swap(3, 4);
     let plan = cluster.apply(&lines.join("\n"));
     assert!(
-        show_plan(&plan, "f", PlanDetail::Short).contains("none change their server"),
+        show_plan(&plan, "f", PlanDetail::Short).contains("none are remapped"),
         "{plan:?}"
     );
 }
@@ -318,7 +318,7 @@ fn a_group_moves_to_other_instances_and_the_next_plan_shows_what_is_left() {
         "{shown}"
     );
     assert!(
-        shown.contains("switches   1 primary, 4 at a time, none loses writes"),
+        shown.contains("moves      1 primary, 4 at a time, no writes lost"),
         "{shown}"
     );
     let (again, change) = cluster.plan(&request(&text));
@@ -383,7 +383,7 @@ fn what_is_in_no_file_goes_only_with_its_number() {
     wanted.prune = Some(2);
     let (_, text) = cluster.refusal(&wanted);
     assert!(
-        text.contains("would remove 1 pool and 2 of 3 groups. If that is meant: cfgserver apply fleet.toml --prune 3"),
+        text.contains("would remove 1 pool and 2 of 3 groups. If this is intended: cfgserver apply fleet.toml --prune 3"),
         "{text}"
     );
     wanted.prune = Some(3);
@@ -412,7 +412,7 @@ fn an_old_file_and_an_old_plan_are_refused() {
     old.revision = Some(planned_on);
     let (code, text) = cluster.refusal(&old);
     assert!(
-        code == "CONFLICT" && text.contains("1 of 1 was changed after revision"),
+        code == "CONFLICT" && text.contains("1 of 1 changed after revision"),
         "{text}"
     );
     old.revision = Some(cluster.state.revision());

@@ -70,7 +70,7 @@ fn servers_keep_their_places_in_the_ring_and_find_their_groups() {
         imported
             .notes
             .iter()
-            .any(|note| note.contains("pool cache is left out: it is for memcached"))
+            .any(|note| note.contains("pool cache was skipped: it is a memcached pool"))
     );
     let text = to_toml(&imported.fleet);
     assert_eq!(good(&text).fleet, imported.fleet, "{text}");
@@ -105,7 +105,7 @@ fn proxies_that_disagree_are_named_with_the_share_of_keys() {
     let imported = import(&files, &known());
     let notes = imported.notes.join("\n");
     assert!(
-        notes.contains("pool sigma: b.yml and a.yml disagree about the server of "),
+        notes.contains("pool sigma: b.yml and a.yml route ") && notes.contains(" to different servers ("),
         "{notes}"
     );
     assert!(notes.contains("b.yml:1: pool sigma has auto_eject_hosts"), "{notes}");
@@ -119,9 +119,9 @@ fn what_differs_between_proxies_is_named() {
     for (text, part) in [
         (
             &tagged,
-            "the server of the keys that have a hash tag (hash-tag: {} and none)",
+            "route keys with a hash tag to different servers (hash-tag: {} and none)",
         ),
-        (&other, " % of the keys (hash: md5 and murmur)"),
+        (&other, " % of the keys to different servers (hash: md5 and murmur)"),
     ] {
         let files = [file("a.yml", FIRST), file("b.yml", text), file("c.yml", FIRST)];
         let notes = import(&files, &known()).notes.join("\n");

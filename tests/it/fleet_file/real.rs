@@ -85,7 +85,7 @@ fn a_fleet_is_made_from_its_file() {
 
     let (code, again) = operator.run(&["plan"], &text);
     assert_eq!(code, 0, "{again}");
-    assert!(again.contains("is as") && again.contains("says (revision "), "{again}");
+    assert!(again.contains(" matches ") && again.contains(" (revision "), "{again}");
     let exported = operator.export();
     let (code, again) = operator.run(&["plan"], &exported);
     assert_eq!(code, 0, "{exported}\n{again}");
@@ -117,7 +117,7 @@ fn instances_with_data_of_their_own_are_not_put_into_one_group() {
         "{silent}"
     );
     let (code, refused) = operator.run(&["apply", "--yes"], &text.replace(", \"127.0.0.1:1\"", ""));
-    assert!(code == 1 && refused.contains("neither follows the other"), "{refused}");
+    assert!(code == 1 && refused.contains("neither replicates from the other"), "{refused}");
     assert_eq!(other.call(&["GET", "b"]).text(), "1");
 }
 
@@ -197,7 +197,7 @@ fn the_file_takes_over_what_was_changed_by_hand_and_nothing_else() {
     fs::write(&file, &edited).unwrap();
     let (code, printed) = run(&["export", "--update"]);
     assert!(
-        code == 0 && printed.contains("Edits that are not applied yet stay"),
+        code == 0 && printed.contains("Edits that have not been applied yet were kept"),
         "{printed}"
     );
     assert_eq!(fs::read_to_string(&file).unwrap(), edited.replace("3000", "60000"));
@@ -230,7 +230,7 @@ fn an_earlier_file_is_planned_like_any_other_and_applied_by_a_word_that_is_known
     let (code, applied) = operator.run(&["apply", "--yes", "--allow-revert"], &with(3_000));
     assert_eq!(code, 0, "{applied}");
     let (code, planned) = operator.run(&["plan", "--allow-revert"], &with(3_000));
-    assert!(code == 0 && planned.contains(" is as "), "{planned}");
+    assert!(code == 0 && planned.contains(" matches "), "{planned}");
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn a_file_that_names_the_members_of_an_existing_group_changes_nothing() {
     let text = file_with_names(&group);
     for command in [&["plan"][..], &["apply", "--yes"], &["plan"]] {
         let (code, printed) = operator.run(command, &text);
-        assert!(code == 0 && printed.contains(" is as "), "{command:?}: {printed}");
+        assert!(code == 0 && printed.contains(" matches "), "{command:?}: {printed}");
     }
     assert_eq!(node.primary_of("shop"), group.members[0].port);
 }

@@ -58,8 +58,8 @@ fn a_plan_says_which_instances_change_and_what_that_costs() {
     for line in [
         "~ defaults: redis.maxmemory-policy noeviction -> allkeys-lru\n    \
          396 instances change; 4 keep volatile-lru (set in orders-7, orders-8)\n",
-        "\nMind\n    31 instances use more than 95 % of their maxmemory: they delete keys as soon as this is set.\n",
-        "A pause after the first group: --soak 10m.",
+        "\nNotes\n    31 instances use more than 95 % of their maxmemory: keys will be evicted as soon as this is set.\n",
+        "To pause after the first group: --soak 10m.",
         "1 setting to change. 0 groups to change, 0 to add, 0 to remove. Nothing was done.",
     ] {
         assert!(text.contains(line), "{line}\n{text}");
@@ -76,7 +76,7 @@ fn a_group_whose_failover_is_off_is_left_alone_after_a_clock_jump() {
     let (plan, _) = cluster.plan(&request(&fleet("allkeys-lru")));
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
-        text.contains("2 instances are left alone: its failover is switched off"),
+        text.contains("2 instances are skipped: its failover is disabled"),
         "{text}"
     );
 }
@@ -90,7 +90,7 @@ fn instances_that_do_not_reply_get_new_settings_too() {
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     let line = "~ defaults: redis.maxmemory-policy noeviction -> allkeys-lru\n    396 instances change";
     assert!(
-        text.contains(line) && text.contains("400 instances do not answer CONFIG GET"),
+        text.contains(line) && text.contains("400 instances do not reply to CONFIG GET"),
         "{text}"
     );
     assert!(change.rollout.is_some());
@@ -168,7 +168,7 @@ fn settings_that_no_fleet_can_have_are_refused_with_their_line() {
     };
     refused("max-memory = \"1gb\"", "did you mean maxmemory?");
     refused("maxmemory = 12", "did you mean 12gb?");
-    refused("port = 6379", "it belongs to one instance");
+    refused("port = 6379", "it is specific to one instance");
 }
 
 #[test]
@@ -190,6 +190,6 @@ fn pools_of_one_group_have_to_agree() {
                  [groups.g]\ninstances = [\"10.1.0.1:1\"]\n";
     let redis = |own: &str| format!("{pools}[pools.a.redis]\ntimeout = 1\n[pools.b.redis]\ntimeout = 2\n{own}");
     let (_, text) = cluster.refusal(&request(&redis("")));
-    assert!(text.contains("they do not agree on redis.timeout"), "{text}");
+    assert!(text.contains("which disagree on redis.timeout"), "{text}");
     cluster.apply(&redis("[groups.g.redis]\ntimeout = 3\n"));
 }

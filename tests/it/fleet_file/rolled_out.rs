@@ -105,7 +105,7 @@ fn a_value_that_stops_writes_is_announced_and_taken_back_at_the_first_group() {
     groups.iter().for_each(|group| cluster.monitor(group, 3_000));
     let file = "[defaults.redis]\nmin-replicas-to-write = 1\n";
     let (_, plan) = run(&lab, &cluster.nodes[0], &["plan"], file);
-    let named = "2 groups refuse all writes: fewer replicas are in sync than min-replicas-to-write: one, two.";
+    let named = "2 groups refuse all writes: fewer replicas are in sync than min-replicas-to-write requires: one, two.";
     assert!(plan.contains(named), "{plan}");
     let (code, applied) = run(&lab, &cluster.nodes[0], &["apply", "--yes"], file);
     assert!(

@@ -91,7 +91,7 @@ fn servers_with_data_of_their_own_make_two_pools_and_the_notes_say_why() {
         let expected = [format!("shop {NORTH}"), format!("shop_south {SOUTH}")];
         assert_eq!(pools(&imported), expected, "{notes}");
         for part in [
-            "south/a.yml:1: pool shop is another one than in north/a.yml",
+            "south/a.yml:1: pool shop is not the same pool as in north/a.yml",
             "shard1",
             SOUTH,
             "shop_south",
@@ -105,7 +105,7 @@ fn servers_with_data_of_their_own_make_two_pools_and_the_notes_say_why() {
 fn an_old_address_in_one_file_is_no_server() {
     let silent = both(&asked([master(SOUTH)]));
     assert_eq!(pools(&silent), [format!("shop {SOUTH}")]);
-    let note = format!("north/a.yml: server shard1 of pool shop is at {NORTH}, which does not answer");
+    let note = format!("north/a.yml: server shard1 of pool shop is at {NORTH}, which is not responding");
     assert!(silent.notes[0].starts_with(&note), "{:?}", silent.notes);
     let moved = both(&asked([replica(NORTH, SOUTH), master(SOUTH)]));
     assert_eq!(pools(&moved), [format!("shop {NORTH} {SOUTH}")]);
@@ -172,7 +172,7 @@ fn a_pool_of_replicas_is_for_reads_unless_another_file_has_their_primaries() {
         let imported = import(&files, &known);
         let names: Vec<&str> = imported.fleet.pools.keys().map(PoolName::as_str).collect();
         assert_eq!(names, ["write"]);
-        assert!(imported.notes[0].starts_with("a.yml:1: pool read is left out: all its servers are replicas"));
+        assert!(imported.notes[0].starts_with("a.yml:1: pool read was skipped: all its servers are currently replicas"));
     }
     let imported = both(&by_info);
     assert_eq!(pools(&imported), [format!("shop {NORTH} {SOUTH}")]);

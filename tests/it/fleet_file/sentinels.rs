@@ -45,7 +45,7 @@ fn a_new_group_that_a_sentinel_watches_begins_in_mode_observe() {
     let mut cluster = watched();
     let text = shown(&cluster, &request(FLEET));
     assert!(
-        text.contains("    sigma-server001   10.1.0.1:6401 (primary)   10.2.0.1:6401   mode observe\n"),
+        text.contains("    sigma-server001   10.1.0.1:6401 (primary)   10.2.0.1:6401   observe mode\n"),
         "{text}"
     );
     assert!(text.contains("    sigma-server001   Sentinel at 10.9.0.1\n"), "{text}");
@@ -68,7 +68,7 @@ fn an_unchanged_file_does_not_end_mode_observe_and_one_with_a_mode_does() {
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
         text.contains(
-            "\n    sigma-server001\n  When every Sentinel is stopped: cfgserver import --mode manage --apply\n"
+            "\n    sigma-server001\n  After stopping all Sentinels: cfgserver import --mode manage --apply\n"
         ),
         "{text}"
     );
@@ -184,9 +184,9 @@ fn sentinels_that_are_stopped_or_started_during_an_apply_are_noticed() {
     let (shown, _) = cluster.plan(&request(FLEET));
     cluster.sentinels.clear();
     let (applied, _) = cluster.plan(&request(FLEET));
-    let stopped = "No Sentinel watches sigma-server001 any longer";
+    let stopped = "Sentinels no longer monitor sigma-server001";
     assert!(show_mode_differences(&shown, &applied).starts_with(stopped));
-    let started = "A Sentinel at 10.9.0.1 watches sigma-server001: mode observe";
+    let started = "A Sentinel at 10.9.0.1 watches sigma-server001: observe mode";
     assert!(show_mode_differences(&applied, &shown).starts_with(started));
     assert_eq!(show_mode_differences(&shown, &shown), "");
 }
@@ -200,7 +200,7 @@ fn a_group_whose_instances_hide_their_clients_is_named() {
         .for_each(|seen| *seen = ObservedSentinels::Hidden);
     let text = shown(&cluster, &request(FLEET));
     assert!(
-        text.contains("Whether a Sentinel watches sigma-server001 cannot be seen"),
+        text.contains("Cannot check whether a Sentinel monitors sigma-server001"),
         "{text}"
     );
 }

@@ -110,7 +110,7 @@ fn a_value_that_changed_in_the_cluster_and_in_the_file_needs_a_decision() {
     let mut wanted = request(&with(5_000));
     let (code, text) = cluster.refusal(&wanted);
     assert!(
-        code == "CONFLICT" && text.contains("it is 60000, and the file has 5000"),
+        code == "CONFLICT" && text.contains("it is 60000, but the file has 5000"),
         "{text}"
     );
     wanted.overwrite = true;
@@ -200,7 +200,7 @@ fn no_client_makes_groups_inherit_a_program() {
     request.fleet.defaults = vec![Setting::NotificationScript("/bin/true".to_owned())].into();
     let (_, refusal) = cluster.refusal(&request);
     assert!(
-        refusal.contains("notification-script cannot be in the file"),
+        refusal.contains("notification-script cannot be set in the file"),
         "{refusal}"
     );
 }
@@ -320,7 +320,7 @@ fn a_file_that_ends_mode_observe_says_what_that_means() {
     let observed = format!("{FLEET}\n[groups.sigma-server001]\nmode = \"observe\"");
     cluster.apply(&observed);
     let text = shown(&cluster, &request(&with_defaults(3_000)));
-    assert!(text.contains("1 group leaves mode observe"), "{text}");
+    assert!(text.contains("1 group leaves observe mode"), "{text}");
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn an_exported_file_that_takes_passwords_back_says_so() {
             ..FleetRequest::default()
         },
     );
-    assert!(text.contains("2 groups have no auth-pass then"), "{text}");
+    assert!(text.contains("2 groups have no auth-pass after this change"), "{text}");
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn two_pools_of_a_group_have_to_agree() {
         + "\n[pools.tau]\nservers = [ { name = \"x\", group = \"sigma-server001\" } ]";
     let (_, refusal) = cluster.refusal(&request(&text));
     assert!(
-        refusal.contains("do not agree on parallel-syncs: set it in [groups.sigma-server001]"),
+        refusal.contains("disagree on parallel-syncs: set it in [groups.sigma-server001]"),
         "{refusal}"
     );
 }
@@ -362,7 +362,7 @@ fn two_pools_of_a_group_cannot_have_two_passwords() {
         request.fleet.pool_settings.insert(PoolName::new(pool).unwrap(), own);
     }
     let (_, refusal) = cluster.refusal(&request);
-    assert!(refusal.contains("do not agree on auth-pass"), "{refusal}");
+    assert!(refusal.contains("disagree on auth-pass"), "{refusal}");
 }
 
 /// A cluster of three nodes.
@@ -412,7 +412,7 @@ fn a_plan_without_changes_names_groups_that_cannot_fail_over() {
     assert_eq!(plan.changes, []);
     let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
-        shown.contains("2 groups ask for more votes (quorum) than there are: 3 nodes"),
+        shown.contains("2 groups require more votes (quorum) than the cluster's 3 nodes can cast"),
         "{shown}"
     );
 }

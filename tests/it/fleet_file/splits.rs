@@ -45,10 +45,10 @@ fn new_servers_take_the_keys_of_one_server_each_along() {
     let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     for part in [
         "p-b-s1   from p-s1   10.1.0.3:1   10.2.0.3:1",
-        "copies     4 full copies",
-        "2 groups become two each",
-        "50 % of p go to new groups, with their data",
-        "there is no way back",
+        "resyncs    4 full resyncs",
+        "2 groups are each split in two",
+        "50 % of p move to new groups, with their data",
+        "rolling back loses the writes of one of them",
     ] {
         assert!(shown.contains(part), "{part}: {shown}");
     }
@@ -105,7 +105,7 @@ fn a_group_on_its_way_keeps_its_instances_until_it_is_there() {
     let (code, text) = cluster.refusal(&with(other));
     assert_eq!(code, "CANNOTSPLIT");
     assert!(
-        text.contains("parts with p-s1 at the moment, on 10.1.0.3:1 and 10.2.0.3:1"),
+        text.contains("is currently being split from p-s1, on 10.1.0.3:1 and 10.2.0.3:1"),
         "{text}"
     );
 }
@@ -170,7 +170,7 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
     assert_eq!(code, "CANNOTSPLIT");
     for part in [
         "group p-s1 cannot be split",
-        "cannot hold writes back",
+        "cannot pause writes",
         "proxy 10.9.0.1 has no agent",
         "proxy 10.9.0.2:22121 and 1 more has auto_eject_hosts",
         "belong to other servers",
@@ -209,7 +209,7 @@ fn a_group_whose_failover_is_off_is_not_split_after_a_clock_jump() {
     cluster.turn_failover_off_after_clock_jump("p-s1");
     let (code, text) = cluster.refusal(&request(&fleet("modula", &[S1, S2, NEW1, NEW2])));
     assert_eq!(code, "CANNOTSPLIT");
-    assert!(text.contains("failover of the group is off"), "{text}");
+    assert!(text.contains("failover is disabled for the group"), "{text}");
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn a_file_that_is_not_understood_ends_with_1_and_every_line_that_is_wrong() {
     let (place, said) = (file.display(), text(&refused.stderr));
     let expected = format!(
         "cfgserver: {place}:2: monitor: the quorum must be 1 or greater\n\
-         cfgserver: {place}:3: this is no directive of Redis or Sentinel\n"
+         cfgserver: {place}:3: unknown Redis or Sentinel directive\n"
     );
     assert_eq!((refused.status.code(), said), (Some(1), expected));
     let refused = import(world.port(), &["/none/sentinel.conf"]);
@@ -113,7 +113,7 @@ fn one_refused_group_means_that_nothing_is_done_and_the_others_can_be_asked_for(
     let found = text(&refused.stdout) + &text(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1), "{found}");
     assert!(
-        found.contains("! b: refused, its address is that of group a as well"),
+        found.contains("! b: refused, group a has the same address"),
         "{found}"
     );
     assert!(node.call(&["CFG", "GROUPS"]).items().is_empty());

@@ -94,7 +94,7 @@ fn what_is_refused_can_be_left_out() {
     let refused = import(node.port, &[shown(&conf), "--apply"]);
     let fault = text(&refused.stderr);
     assert!(
-        fault.contains("cfgserver: a-old: its address is")
+        fault.contains("cfgserver: a-old: group a has the same address")
             && fault.contains("cfgserver: b: line 3: monitor: the quorum"),
         "{fault}"
     );
@@ -102,7 +102,7 @@ fn what_is_refused_can_be_left_out() {
     assert!(groups(&node).is_empty());
     let done = said(&import(node.port, &[shown(&conf), "--apply", "--skip-refused"]));
     assert!(
-        done.contains("Left out: a-old, b\n") && done.ends_with("Done.\n"),
+        done.contains("Skipped: a-old, b\n") && done.ends_with("Done.\n"),
         "{done}"
     );
     assert_eq!(groups(&node), ["a", "c"]);
@@ -153,15 +153,15 @@ fn a_primary_that_speaks_tls_only_is_refused_before_anything_is_done() {
     let refused = import(node.port, &[shown(&conf), "--apply"]);
     let fault = text(&refused.stderr);
     assert!(
-        fault.starts_with("cfgserver: a: its primary speaks TLS only") && fault.lines().count() == 1,
+        fault.starts_with("cfgserver: a: its primary accepts only TLS") && fault.lines().count() == 1,
         "{fault}"
     );
     assert!(groups(&node).is_empty());
     let done = said(&import(node.port, &[shown(&conf), "--apply", "--skip-refused"]));
-    assert!(done.ends_with("Left out: a\nb: done\nDone.\n"), "{done}");
+    assert!(done.ends_with("Skipped: a\nb: done\nDone.\n"), "{done}");
     let from = format!("127.0.0.1:{port}");
     let fault = text(&import(node.port, &["--from", &from]).stderr);
-    assert!(fault.contains("speaks TLS only"), "{fault}");
+    assert!(fault.contains("accepts only TLS"), "{fault}");
 }
 
 #[test]
@@ -171,12 +171,12 @@ fn an_import_without_groups_says_why() {
     let conf = file(&world, "sentinel.conf", format!("# {}", monitor(&world, "a")));
     let nothing = said(&import(node.port, &[shown(&conf), "--apply"]));
     assert!(
-        nothing.contains("has no groups, as no line of it begins with 'sentinel monitor'"),
+        nothing.contains("has no groups: no line begins with 'sentinel monitor'"),
         "{nothing}"
     );
     file(&world, "sentinel.conf", monitor(&world, "a"));
     let nothing = said(&import(node.port, &[shown(&conf), "--apply", "--group", "b"]));
-    assert!(nothing.contains("leave out every group (1)"), "{nothing}");
+    assert!(nothing.contains("exclude every group (1)"), "{nothing}");
     let nothing = said(&import(node.port, &["--mode", "manage", "--apply"]));
     assert!(nothing.contains("the cluster has no groups"), "{nothing}");
 }

@@ -107,7 +107,7 @@ fn a_group_that_moved_in_the_cluster_is_refused_and_replaced_when_asked() {
     world.change("replica sessions 10.0.2.2:6380");
     world.change("switch sessions 10.0.2.2:6380");
     let moved = plan(&mut world, &source, &ImportOptions::default());
-    assert!(matches!(&moved.groups[1].change, ImportChange::Refused(why) if why.contains("a replica there")));
+    assert!(matches!(&moved.groups[1].change, ImportChange::Refused(why) if why.contains("a replica in the cluster")));
     let wish = ImportOptions {
         replace: true,
         ..ImportOptions::default()
@@ -132,7 +132,7 @@ fn an_export_names_everything_but_passwords_and_imports_to_nothing() {
 sentinel monitor orders-1 10.0.1.1 6379 2
 sentinel down-after-milliseconds orders-1 5000
 sentinel auth-user orders-1 \"some body\"
-# sentinel auth-pass orders-1 ... (the cluster has one, and does not tell it)
+# sentinel auth-pass orders-1 ... (set in the cluster, but not exported)
 sentinel known-replica orders-1 10.0.1.2 6379
 
 sentinel monitor sessions 10.0.2.1 6380 2

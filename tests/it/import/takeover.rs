@@ -212,10 +212,10 @@ fn three_sentinels_are_replaced_without_an_outage_and_come_back() {
     let expected =
         format!("+ {NAME}: monitor 127.0.0.1:{first}, quorum 2\n    mode observe, down-after-milliseconds 1000");
     assert!(
-        plan.contains(&expected) && plan.ends_with("Nothing was done: --apply does it.\n"),
+        plan.contains(&expected) && plan.ends_with("Nothing was done: run again with --apply to import.\n"),
         "{plan}"
     );
-    assert!(plan.contains("Sentinels that have it: 3;"), "{plan}");
+    assert!(plan.contains("Sentinels monitoring it: 3;"), "{plan}");
     assert!(scene.cluster.nodes[0].call(&["CFG", "GROUPS"]).items().is_empty());
     assert!(said(&import(to[1], &[shown(&file), "--apply"])).ends_with("Done.\n"));
     for sentinel in &scene.sentinels {
