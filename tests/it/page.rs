@@ -50,20 +50,20 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     map::commands_work(&browser);
     browser.follow(HOSTILE);
     let switch = format!("{from} → {to}");
-    browser.wait_for_all(&[HOSTILE, &switch, ": clients get ", "down for ", "one copy"]);
+    browser.wait_for_all(&[HOSTILE, &switch, ": clients are directed to ", "down for ", "no healthy replica"]);
     let markup = browser.run("return document.querySelectorAll('img, main b b').length + document.title");
     assert!(markup.as_str().unwrap().starts_with("0DEGRADED"), "{markup}");
 
     // The plan of a drain changes nothing.
     browser.follow(&to);
     browser.wait_for_all(&[
-        "May it be rebooted?",
+        "Can it be rebooted?",
         "not now",
         "has no replica that can take over",
         HOSTILE,
     ]);
     browser.back();
-    browser.wait_for(": clients get ");
+    browser.wait_for(": clients are directed to ");
     browser.run("location.hash = ''");
     browser.wait_for_all(&["Work in progress", "None."]);
 
@@ -73,9 +73,9 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     for node in &mut cluster.nodes[1..] {
         node.kill();
     }
-    browser.wait_for_all(&["UNKNOWN: no leader", "shows what it knew at"]);
+    browser.wait_for_all(&["UNKNOWN: no leader", "Showing data from"]);
     cluster.nodes[0].kill();
-    browser.wait_for_all(&["NO ANSWER from the node", "shows what it knew at", "quiet"]);
+    browser.wait_for_all(&["NO RESPONSE from the node", "Showing data from", "quiet"]);
 }
 
 /// On a phone, the worst problem is seen without scrolling, and nothing is wider than the screen.
@@ -104,8 +104,8 @@ fn slow_link(browser: &Browser) {
     );
     browser.wait_for_all(&[
         "SLOW CONNECTION to the node",
-        "shows what it knew at",
-        "The next reply is arriving.",
+        "Showing data from",
+        "Still receiving the next response.",
     ]);
     browser.run("window.isSlow = false");
     browser.wait_for("Recent changes and failovers");
@@ -119,7 +119,7 @@ fn search(browser: &Browser) {
     let typed = "const field = document.getElementById('find'); field.focus(); field.value = 'QUI'; \
                  field.dispatchEvent(new Event('input'))";
     browser.run(typed);
-    browser.wait_for("Found QUI");
+    browser.wait_for("Results for QUI");
     wait_until("the search finds one group", SOON, || {
         let found =
             "return [...document.querySelectorAll('main td:first-child a')].map((link) => link.textContent).join()";

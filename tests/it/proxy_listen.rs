@@ -51,12 +51,12 @@ fn a_bad_second_port_is_refused_with_what_is_wrong() {
     refused(
         &["--proxy-listen", "127.0.0.1:26379"],
         1,
-        "proxy-listen 127.0.0.1:26379 needs another port than listen 127.0.0.1:26379",
+        "proxy-listen 127.0.0.1:26379 must use a different port from listen 127.0.0.1:26379",
     );
     refused(
         &["--listen", "0.0.0.0:7", "--proxy-listen", "127.0.0.1:7"],
         1,
-        "needs another port",
+        "must use a different port",
     );
 }
 

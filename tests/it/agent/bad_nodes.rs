@@ -20,14 +20,14 @@ fn a_reply_with_an_older_version_is_ignored_also_after_a_restart_of_the_agent() 
     agent.configure(&[behind.port], HOOK);
     agent.start();
     wait_until("the older version is ignored", SOON, || {
-        agent.logged(&["ignored", "older version", "alpha"]) == 1
+        agent.logged(&["ignored", "outdated version", "alpha"]) == 1
     });
     let status = agent.wait_primary("alpha", 12);
     assert_eq!(status["groups"]["alpha"]["version"], 20);
     assert!(!agent.status().1, "an agent whose node lags behind is not up to date");
     let lookups = behind.lookups();
     wait_until("the group is looked up again", SOON, || behind.lookups() > lookups + 2);
-    assert_eq!(agent.logged(&["older version"]), 1, "once per change");
+    assert_eq!(agent.logged(&["outdated version"]), 1, "once per change");
     behind.change(|script| _ = script.groups.insert("alpha".to_owned(), (13, 21)));
     agent.wait_primary("alpha", 13);
     agent.wait_up_to_date();
@@ -42,9 +42,9 @@ fn another_address_under_the_known_version_is_ignored() {
     agent.wait_primary("alpha", 12);
     node.change(|script| _ = script.groups.insert("alpha".to_owned(), (11, 20)));
     wait_until("the contradiction is logged", SOON, || {
-        agent.logged(&["another address under the known version"]) == 1
+        agent.logged(&["a different address for the same version"]) == 1
     });
-    let fault = "the node has another address for group alpha under the same version";
+    let fault = "the node reports a different address for group alpha with the same version";
     wait_until("the status has the contradiction", SOON, || {
         agent.status().0["faults"] == serde_json::json!([fault])
     });
@@ -52,7 +52,7 @@ fn another_address_under_the_known_version_is_ignored() {
     node.change(|script| _ = script.groups.insert("alpha".to_owned(), (11, 21)));
     agent.wait_primary("alpha", 11);
     agent.wait_up_to_date();
-    world.expect_error("another address under the known version");
+    world.expect_error("a different address for the same version");
 }
 
 #[test]
@@ -64,14 +64,14 @@ fn an_agent_without_any_group_to_follow_is_not_up_to_date() {
     let template = "p:\n  listen: 127.0.0.1:1\n  servers:\n   - 127.0.0.1:2:1\n";
     std::fs::write(agent.file("n.yml"), template).unwrap();
     agent.start();
-    wait_until("the only fault is that no group is followed", SOON, || {
+    wait_until("the only fault is that no group is tracked", SOON, || {
         let (status, good) = agent.status();
         let server = &status["delivering"]["outlet"]["unfollowed"][0]["server"];
         let faults = status["faults"].as_array().cloned().unwrap_or_default();
         let no_group = |fault: &serde_json::Value| {
             fault
                 .as_str()
-                .is_some_and(|text| text.starts_with("no group is followed"))
+                .is_some_and(|text| text.starts_with("no group is tracked"))
         };
         !good && server == "p/127.0.0.1:2" && faults.len() == 1 && no_group(&faults[0])
     });
@@ -89,7 +89,7 @@ fn another_cluster_is_refused_until_it_is_configured() {
     agent.configure(&[other.port], HOOK);
     agent.start();
     wait_until("the cluster is refused", SOON, || {
-        agent.logged(&["the node belongs to cluster two, this agent follows one"]) == 1
+        agent.logged(&["the node belongs to cluster two, but this agent tracks one"]) == 1
     });
     holds_for("no group is looked up there", Duration::from_millis(500), || {
         other.lookups() == 0
@@ -107,7 +107,7 @@ fn another_cluster_is_refused_until_it_is_configured() {
     agent.configure(&[own.port], HOOK);
     agent.start();
     wait_until("the first cluster is refused now", SOON, || {
-        agent.logged(&["the node belongs to cluster one, this agent follows two"]) == 1
+        agent.logged(&["the node belongs to cluster one, but this agent tracks two"]) == 1
     });
 }
 
@@ -159,8 +159,8 @@ fn nodes_that_are_silent_or_not_ready_are_not_followed() {
     let mut agent = Agent::new(&world, &[starting.port, silent.port], HOOK);
     agent.start();
     wait_until("both are refused", SOON, || {
-        agent.logged(&["cannot follow", "the node is not ready"]) == 1
-            && agent.logged(&["cannot follow", "no reply within"]) == 1
+        agent.logged(&["cannot use the node", "the node is not ready"]) == 1
+            && agent.logged(&["cannot use the node", "no reply within"]) == 1
     });
     assert_eq!(starting.lookups() + silent.lookups(), 0);
     starting.change(|script| script.ready = true);
@@ -205,7 +205,7 @@ fn a_server_of_another_pool_with_the_name_of_the_group_keeps_its_address() {
     let checked = |agent: &Agent| String::from_utf8(agent.run(&["check"]).stdout).unwrap();
     let before = checked(&agent);
     for (server, port) in [("users/alpha", 12), ("sessions/alpha", 99)] {
-        let line = format!("{server} follows group alpha if 127.0.0.1:{port} is or was a member");
+        let line = format!("{server} tracks group alpha if 127.0.0.1:{port} is or was a member");
         assert!(before.contains(&line), "{before}");
     }
     agent.start();
@@ -215,12 +215,12 @@ fn a_server_of_another_pool_with_the_name_of_the_group_keeps_its_address() {
         std::fs::read_to_string(agent.file("n.yml")).unwrap() == pool("users", 13) + &pool("sessions", 99)
     });
     agent.wait_up_to_date();
-    let unfollowed = "sessions/alpha is not followed: 127.0.0.1:99 was never a member of group alpha";
+    let unfollowed = "sessions/alpha is not tracked: 127.0.0.1:99 was never a member of group alpha";
     let status = String::from_utf8(agent.run(&["status"]).stdout).unwrap();
     assert!(status.contains(unfollowed), "{status}");
     let after = checked(&agent);
     assert!(
-        after.contains(unfollowed) && after.contains("users/alpha follows group alpha\n"),
+        after.contains(unfollowed) && after.contains("users/alpha tracks group alpha\n"),
         "{after}"
     );
 }

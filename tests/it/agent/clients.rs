@@ -26,7 +26,7 @@ fn the_clients_of_the_fleet_file_reach_bdrp_without_a_restart() {
     let template = format!("shop:\n  listen: 127.0.0.1:1\n  servers:\n   - s0\n     127.0.0.1:{port}:1\n");
     std::fs::write(agent.file("b.yml"), template).unwrap();
     let checked = String::from_utf8(agent.run(&["check"]).stdout).unwrap();
-    for remark in ["/clients gets 3 clients\n", "# run lacks \"-w\", "] {
+    for remark in ["/clients will list 3 clients\n", "# run is missing \"-w\", "] {
         assert!(checked.contains(remark), "{checked}");
     }
 
@@ -51,7 +51,7 @@ fn the_clients_of_the_fleet_file_reach_bdrp_without_a_restart() {
     apply("");
     wait_until("the status says that the list is as before", SOON, || {
         let status = String::from_utf8(agent.run(&["status"]).stdout).unwrap();
-        status.contains("/clients stays as it is: pool shop has no clients in the fleet file")
+        status.contains("/clients is left unchanged: pool shop has no clients in the fleet file")
     });
     assert!(lists(&["10.9.0.7 rw"]));
 }

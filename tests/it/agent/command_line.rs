@@ -25,8 +25,8 @@ fn check_prints_the_configuration_and_the_followed_groups_without_writing_files(
         shown.contains("nodes = [\"127.0.0.1:11\"]\n") && shown.contains("debounce-ms = 30\n"),
         "{shown}"
     );
-    assert!(shown.contains("n.yml line 5: p/alpha follows group alpha\n"), "{shown}");
-    assert!(shown.contains("n.yml line 6: p/second follows group beta\n"), "{shown}");
+    assert!(shown.contains("n.yml line 5: p/alpha tracks group alpha\n"), "{shown}");
+    assert!(shown.contains("n.yml line 6: p/second tracks group beta\n"), "{shown}");
     assert!(!agent.file("cfgserver-agent").exists());
     assert_eq!(std::fs::read_to_string(agent.file("n.yml")).unwrap(), servers);
 }

@@ -47,7 +47,7 @@ fn an_agent_can_start_before_the_nodes() {
     let mut agent = Agent::new(&world, &ports, HOOK);
     agent.start();
     wait_until("the agent logs that no node replies", SOON, || {
-        agent.logged(&["no node can be followed"]) == 1
+        agent.logged(&["no usable node"]) == 1
     });
     let (status, good) = agent.status();
     assert!(!good && status["following"]["node"].is_null(), "{status}");
@@ -58,7 +58,7 @@ fn an_agent_can_start_before_the_nodes() {
     agent.wait_primary("beta", 12);
     let status = agent.wait_up_to_date();
     assert_eq!(status["following"]["in_contact"], true);
-    assert_eq!(agent.logged(&["no node can be followed"]), 1, "once per change");
+    assert_eq!(agent.logged(&["no usable node"]), 1, "once per change");
     assert!(agent.terminate().success());
     assert!(!agent.status().1, "a stopped agent is not up to date");
 }
@@ -184,7 +184,7 @@ fn a_second_agent_with_the_same_state_dir_is_refused() {
     let second = agent.run(&[]);
     assert_eq!(second.status.code(), Some(1));
     let error = String::from_utf8(second.stderr).unwrap();
-    assert!(error.contains("another agent runs with state-dir"), "{error}");
+    assert!(error.contains("another agent is running with state-dir"), "{error}");
     agent.kill();
     agent.start();
     holds_for("a killed agent leaves no lock", Duration::from_millis(500), || {

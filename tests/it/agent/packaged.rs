@@ -133,7 +133,7 @@ fn two_agents_of_one_host_switch_their_own_proxies_without_a_restart() {
     assert_eq!(writers(&fleet.beta[1]), connections);
     assert_eq!([&writer, &reader].map(|service| starts(&service.agent)), started);
 
-    let of_neighbour = |service: &Service| service.agent.logged(&["statistics are those of another proxy"]);
+    let of_neighbour = |service: &Service| service.agent.logged(&["statistics belong to another proxy"]);
     wait_until("the reader's agent recognises its neighbour", SOON, || {
         of_neighbour(&reader) > 0
     });

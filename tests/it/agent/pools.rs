@@ -99,13 +99,13 @@ fn check_names_the_share_of_keys_that_would_move() {
     };
     let same = check("   - 127.0.0.1:11:1 s0\n   - 127.0.0.1:12:1 s1\n");
     assert!(
-        same.contains("pool shop follows pool shop of the cluster, version 5"),
+        same.contains("pool shop tracks cluster pool shop, version 5"),
         "{same}"
     );
-    assert!(same.contains("n.yml line 9: shop/s1 follows group shop-s1"), "{same}");
+    assert!(same.contains("n.yml line 9: shop/s1 tracks group shop-s1"), "{same}");
     let swapped = check("   - 127.0.0.1:12:1 s0\n   - 127.0.0.1:11:1 s1\n");
     assert!(
-        swapped.contains("100 % of its keys would go to another Redis"),
+        swapped.contains("100 % of its keys would move to a different Redis instance"),
         "{swapped}"
     );
 }
@@ -128,13 +128,13 @@ fn a_proxy_follows_the_groups_that_import_has_made_for_its_servers() {
     };
     std::fs::write(agent.file("n.yml"), file(1)).unwrap();
     let (code, text) = check();
-    let nothing = "shop/s0 follows nothing: the cluster has no group s0, and none with an instance at 127.0.0.1:1.";
+    let nothing = "shop/s0 tracks no group: the cluster has no group s0 and no group with an instance at 127.0.0.1:1.";
     assert!(code == Some(1) && text.contains(nothing), "{text}");
     let old = node.primary_of("shop-s0");
     std::fs::write(agent.file("n.yml"), file(old)).unwrap();
     let (code, text) = check();
     assert!(
-        code == Some(0) && text.contains("shop/s0 follows group shop-s0"),
+        code == Some(0) && text.contains("shop/s0 tracks group shop-s0"),
         "{text}"
     );
 
@@ -147,7 +147,7 @@ fn a_proxy_follows_the_groups_that_import_has_made_for_its_servers() {
         std::fs::read_to_string(agent.file("n.yml")).unwrap() == new
     });
     agent.wait_up_to_date();
-    assert_eq!(agent.logged(&["the cluster does not have the group"]), 0);
+    assert_eq!(agent.logged(&["the group does not exist in the cluster"]), 0);
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn a_read_pool_without_a_replica_is_foreseen_and_reported() {
     wait_until("the proxy reports", SOON, || reported_reads(&fleet).len() == 1);
     for instance in &fleet.beta {
         let (code, said) = drain(&fleet, instance, &[]);
-        assert!(code == 1 && said.contains("reads of 1 group would fail"), "{said}");
+        assert!(code == 1 && said.contains("reads from 1 group would fail"), "{said}");
     }
     // The pair swaps its roles, and reads go on at the former primary without waiting for `settle-ms`.
     agent.terminate();
@@ -125,10 +125,10 @@ fn a_read_pool_without_a_replica_is_foreseen_and_reported() {
     fleet.beta[0].process.signal("KILL");
     wait_until("the status names the reads", SOON, || {
         let (code, status) = fleet.run(&["status"]);
-        code == 2 && status.contains("reads of read/beta fail")
+        code == 2 && status.contains("reads from read/beta fail")
     });
     let (code, status) = shown(&agent.run(&["status"]));
-    assert!(code == 1 && status.contains("reads of read/beta fail"), "{status}");
+    assert!(code == 1 && status.contains("reads from read/beta fail"), "{status}");
 }
 
 #[test]
@@ -141,10 +141,10 @@ fn a_server_that_tracks_no_group_blocks_a_drain_and_fails_the_status_after_a_fai
     fleet.run(&["changes", "resume"]);
     wait_until("the status has a note", SOON, || {
         let (code, status) = fleet.run(&["status"]);
-        code == 0 && status.contains("shop/typed stays with")
+        code == 0 && status.contains("shop/typed will still point to")
     });
     let (code, said) = drain(&fleet, &fleet.alpha[0], &[]);
-    assert!(code == 1 && said.contains("shop/typed tracks no group"), "{said}");
+    assert!(code == 1 && said.contains("shop/typed does not track a group"), "{said}");
     assert_eq!(fleet.run(&["failover", "alpha", "--yes"]).0, 0);
     let (code, status) = fleet.run(&["status"]);
     assert!(code == 2 && status.contains("writes to shop/typed fail"), "{status}");

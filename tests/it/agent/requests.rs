@@ -87,7 +87,7 @@ fn a_pool_with_more_requests_than_the_fleet_file_says_needs_attention() {
     };
     wait_until("the pool is named", SOON, || {
         let (code, text) = status(&[]);
-        code == 2 && text.contains("pool shop") && text.contains("more than requests-per-second = 5 of the fleet file")
+        code == 2 && text.contains("pool shop") && text.contains("more than requests-per-second = 5 in the fleet file")
     });
     let (_, proxies) = status(&["proxies"]);
     assert!(proxies.contains("REQUESTS/S"), "{proxies}");

@@ -106,13 +106,13 @@ async fn a_list_that_cannot_be_made_stays_as_it_is() {
         (
             6,
             json!({"10.9.0.7": "rw"}),
-            "the pools alpha and beta have different clients",
+            "pools alpha and beta have different clients",
         ),
-        (7, json!({}), "the pools alpha and beta have different clients"),
+        (7, json!({}), "pools alpha and beta have different clients"),
     ] {
         let reason = refused(&output.apply(&both(version, beta)).await);
         assert!(
-            reason.contains("clients stays as it is: ") && reason.contains(fault),
+            reason.contains("clients is left unchanged: ") && reason.contains(fault),
             "{reason}"
         );
         assert_eq!(
@@ -136,7 +136,7 @@ async fn a_proxy_gets_its_new_addresses_also_without_its_clients() {
     moved(&output.start(&table).await);
     assert!(output.status().fault.unwrap().contains("missing/bns, which BDRP needs"));
     assert!(output.template_changed().await, "the list is tried again soon");
-    assert!(refused(&output.apply(&table).await).contains("missing/clients stays as it is"));
+    assert!(refused(&output.apply(&table).await).contains("missing/clients is left unchanged"));
     fs::create_dir(folder.path("missing")).unwrap();
     assert_eq!(output.apply(&table).await, ApplyOutcome::Unchanged);
     assert_eq!(

@@ -99,7 +99,7 @@ async fn keys_move_only_if_the_operator_allows_it() {
     assert_eq!(output.apply(&other_hash).await, ApplyOutcome::Unchanged);
     let fault = output.status().pools["alpha"].fault.clone().unwrap();
     assert!(
-        fault.contains(" % of its keys would go to another Redis") && fault.contains("allow-key-moves = [\"alpha\"]"),
+        fault.contains(" % of its keys would move to a different Redis instance") && fault.contains("allow-key-moves = [\"alpha\"]"),
         "{fault}"
     );
     assert_eq!((folder.read("proxy.yml"), version(&output)), (POOL.to_owned(), None));
@@ -116,7 +116,7 @@ async fn keys_move_only_if_the_operator_allows_it() {
     let output = started(&config, &known(document(5, "fnv1a_64", &TWO))).await;
     let fault = output.status().pools["alpha"].fault.clone().unwrap();
     assert!(
-        fault.contains("server two (10.7.7.7:6379) is in none of its groups"),
+        fault.contains("server two (10.7.7.7:6379) is not in any of the pool's groups"),
         "{fault}"
     );
 }

@@ -70,7 +70,7 @@ async fn a_proxy_that_ends_right_after_its_restart_is_a_fault() {
     moved(&output.apply(&one_at("10.0.0.9:7001", 2)).await);
     let fault = output.status().service_fault.unwrap();
     assert!(
-        fault.starts_with("the proxy does not run: nothing listens at /")
+        fault.starts_with("the proxy is not running: nothing is listening on /")
             && fault.ends_with("(systemctl status proxy)"),
         "{fault}"
     );

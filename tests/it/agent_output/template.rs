@@ -135,9 +135,9 @@ async fn servers_without_a_group_are_listed_with_the_reason() {
         .map(|server| format!("{}: {}", server.server, server.reason))
         .collect();
     let expected = [
-        "alpha/three: a Unix socket cannot follow a group",
+        "alpha/three: a Unix socket cannot track a group",
         "alpha/10.0.0.4:6379: no group has its primary at this address",
-        "four: [groups] names it, but the file has no such server",
+        "four: it is listed in [groups], but the file has no such server",
     ];
     assert_eq!(unfollowed.len(), expected.len(), "{unfollowed:?}");
     for (server, expected) in unfollowed.iter().zip(expected) {

@@ -99,7 +99,7 @@ fn become_equal(lab: &Lab, server: &Path) {
     assert_eq!(regions.get(NJ, "sum"), sum.to_string());
     assert!(all > 600);
     regions.expect(&["joined", "carts", "--compare"], 0, "all keys equal");
-    regions.expect(&["status"], 0, "DECIDES");
+    regions.expect(&["status"], 0, "AUTHORITATIVE");
 }
 
 fn change_region(lab: &Lab, server: &Path) {
@@ -222,7 +222,7 @@ fn the_plan_names_what_cannot_be_joined() {
     refuses(
         &regions,
         &joined.replacen("\"s1\"", "\"s2\"", 1),
-        "servers of the same names",
+        "must have the same server names",
     );
     refuses(&regions, &joined.replace("\"carts-nj\"]", "\"carts-sh\"]"), "carts-sh");
     let events = joined.replace(
@@ -245,7 +245,7 @@ fn the_plan_names_what_cannot_be_joined() {
         check.join().unwrap()
     });
     assert!(counted.0 == 2 && counted.1.contains("LPOP"), "{counted:?}");
-    assert!(counted.1.contains(" 1  keys above 10,000 elements"), "{counted:?}");
+    assert!(counted.1.contains(" 1  keys over 10,000 elements"), "{counted:?}");
     regions.call(BJ, &["DEL", "film"]);
 
     regions.expect(&["apply", &regions.save(&joined), "--fill", "carts-bj", "--yes"], 0, "");

@@ -68,7 +68,7 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
         "east",
         "2 primaries",
         "zone b",
-        "node 1 leads",
+        "node 1 leader",
     ]);
 
     browser.mouse(&cell(HOSTS[1], "shop-s0"), &["mouseMoved"]);
@@ -88,10 +88,10 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
     browser.wait_true(&format!("{}.matches('.is-new')", cell(HOSTS[1], "shop-s0")));
     println!("the failover is on the map {:.1?} after the kill", now() - killed);
     browser.wait_true("document.querySelectorAll('#lines .failover').length === 1");
-    browser.wait_for_all(&["All clients are served", "shop-s0 out for "]);
+    browser.wait_for_all(&["All clients are served", "shop-s0 unavailable for "]);
     assert_eq!(browser.run(places), before, "hosts keep their places");
     browser.run("document.querySelector('.lane-0 a').click()");
-    browser.wait_for_all(&["1 change", "down: enough nodes agree after ", ": clients get "]);
+    browser.wait_for_all(&["1 change", "marked down: quorum reached after ", ": clients are directed to "]);
 
     groups[1].iter_mut().for_each(Redis::kill);
     browser.wait_for("shop-s1 is down");
@@ -103,10 +103,10 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
         "const ask = fetch; window.fails = true;
          window.fetch = (path, more) => window.fails && path.includes('v1/status') ? Promise.reject() : ask(path, more)",
     );
-    browser.wait_for("NOT ANSWERED by the node");
+    browser.wait_for("ERROR from the node");
     browser.run("window.fails = false");
     cluster.nodes[0].kill();
-    browser.wait_for("NO ANSWER from the node");
+    browser.wait_for("NO RESPONSE from the node");
     cluster.nodes[0].start();
     cluster.nodes[0].wait_ready();
     cluster.nodes[0].apply_fleet(&fleet_file(&groups).replace("west", "north"));
@@ -191,7 +191,7 @@ fn accessible(browser: &Browser) {
     browser.command("Runtime.evaluate", &json!({ "expression": axe }));
     for (scheme, width, hash, text) in [
         ("light", 1280, "", "Busiest groups"),
-        ("dark", 1280, "#group/shop-s0", "Last failovers"),
+        ("dark", 1280, "#group/shop-s0", "Recent failovers"),
         ("dark", 360, "", "Busiest groups"),
         ("light", 360, "#pool/shop", "Servers by size"),
     ] {

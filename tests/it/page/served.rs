@@ -65,7 +65,7 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
     browser.wait_for_all(&[
         "10.1.9.4:22121 requests fail",
         "s1 (10.1.0.2:6379) has no replica to read from",
-        "Read pools use",
+        "Read replicas",
         "10.1.0.3:6379",
     ]);
 }
@@ -91,7 +91,7 @@ fn a_login_in_the_address_works_and_missing_permissions_are_named() {
     browser.resize(1280, 900);
     browser.visit(&format!("http://viewer:p%40ss%3Aw%C3%B6rd@{http}/"));
     browser.wait_for_all(&[
-        "the state of proxies is not known",
+        "the state of the proxies is unknown",
         "this user lacks the permission +cfg|changes",
         "Replicas by lag",
         &format!("{WEST}:{}\tshop", replica.port),

@@ -126,7 +126,7 @@ fn a_person_decides_between_two_values_of_a_key() {
             slot.open(4);
             slot.migrate(5, &["COPY"]);
             slot.from.call(&["SET", &key, "new"]);
-            let said = expect(&node, &CLOSE, 1, "is on two nodes, with different values");
+            let said = expect(&node, &CLOSE, 1, "exists on two nodes with different values");
             assert!(
                 said.contains("(string of ") && said.contains("\"new\"") && said.contains("\"vvv\""),
                 "{said}"

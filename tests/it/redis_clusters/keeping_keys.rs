@@ -94,7 +94,7 @@ fn hashes_with_one_large_field_are_measured_whole() {
         ]);
     }
     let (code, said) = plan(&lab, &node, &shards.section(NAME, "shards = 2\nreplicas = 0\n"));
-    assert!(code == 1 && said.contains("of its maxmemory free"), "{said}");
+    assert!(code == 1 && said.contains("free below maxmemory"), "{said}");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_migration_keeps_its_rate_and_stops_before_the_target_evicts() {
         "maxmemory",
         &(to.figure("used_memory") + (2 << 20)).to_string(),
     ]);
-    wait_finding(&node, "cluster-change-given-up", "of its maxmemory free");
+    wait_finding(&node, "cluster-change-given-up", "free below maxmemory");
     shards.wait_closed(keys);
     assert_eq!(to.figure("evicted_keys"), 0);
 }

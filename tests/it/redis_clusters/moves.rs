@@ -98,7 +98,7 @@ fn nothing_moves_while_it_must_not() {
     );
 
     shards.servers[1].kill();
-    expect(&node, &promote, 1, "does not answer");
+    expect(&node, &promote, 1, "is not responding");
     expect(&node, &["drain", &drained, "--for", "1h", "--yes"], 1, &replica);
     assert_eq!(shards.times_told("failover"), 0);
 }
@@ -166,7 +166,7 @@ fn a_drain_goes_on_whoever_dies() {
         wait_until("the host may be rebooted", FAILOVER, || {
             run(&cluster.nodes[follower], &["changes"])
                 .1
-                .contains("may be rebooted")
+                .contains("is ready to be rebooted")
         });
         // A primary that is killed takes the writes with it that it has not sent yet.
         let lost = writers.lost();

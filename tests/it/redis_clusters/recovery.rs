@@ -19,13 +19,13 @@ fn a_takeover_brings_the_majority_back() {
         manage(node, &shards.section(NAME, ""));
         cluster.nodes.iter().for_each(|node| wait_well(node, 10));
         let [check, confirmed] = ["--check", "--yes"].map(|option| [&TAKEOVER[..], &[option]].concat());
-        expect(node, &confirmed, 1, "Redis elects by itself");
+        expect(node, &confirmed, 1, "Redis fails over automatically");
 
         [0, 2, 4].into_iter().for_each(|at| shards.servers[at].kill());
         wait_finding(node, "cluster-no-majority", "3 of 5 primaries");
         wait_until("the primaries count as dead", SOON, || run(node, &check).0 == 2);
-        let shown = expect(node, &TAKEOVER, 64, "Starting the dead nodes is better");
-        for part in ["behind the primary as it was last seen", "node 3 of cfgserver"] {
+        let shown = expect(node, &TAKEOVER, 64, "Prefer restarting the dead nodes");
+        for part in ["relative to the primary as last seen", "cfgserver node 3"] {
             assert!(shown.contains(part), "{shown}");
         }
         assert_eq!(shards.times_told("failover"), 0);

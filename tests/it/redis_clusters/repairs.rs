@@ -64,8 +64,8 @@ fn a_node_that_is_back_without_its_files_is_taken_back() {
         let (node, former) = (watcher(lab, &shards, ""), shards.servers[1].id());
         shards.servers[1].kill();
         shards.servers[1].restart_wiped();
-        wait_finding(&node, "cluster-node-down", "an empty instance runs there now");
-        repair(&node, "replace", &shards.servers[1], "is replaced");
+        wait_finding(&node, "cluster-node-down", "an empty instance is now running there");
+        repair(&node, "replace", &shards.servers[1], "has been replaced");
         assert!(shards.servers[1].copies(&shards.servers[0]));
         wait_well(&node, 6);
         assert!(!shards.running().any(|server| server.knows(&former)));

@@ -61,7 +61,7 @@ fn a_primary_that_runs_moves_before_it_is_replaced() {
             &node,
             &[&replace[..], &["--by", &by, "--yes"]].concat(),
             0,
-            "is replaced",
+            "has been replaced",
         );
         assert!(spare.copies(&shards.servers[1]));
         wait_until("all have forgotten it", FAILOVER, || {
@@ -85,7 +85,7 @@ fn a_node_that_was_reset_does_not_get_its_keys_back_from_its_files() {
         wait_until("they are saved", FAILOVER, || old.try_call(&["SAVE"]).is_ok());
         old.call(&["CONFIG", "RESETSTAT"]);
         let replace = ["redis-cluster", "replace", &old.name(), "--by", &spare.name(), "--yes"];
-        expect(&node, &replace, 0, "is replaced");
+        expect(&node, &replace, 0, "has been replaced");
         wait_until("its files are written", FAILOVER, || {
             let command = if files.ends_with("yes") { "bgrewriteaof" } else { "save" };
             old.says(&["INFO", "commandstats"], &format!("cmdstat_{command}:"))
@@ -107,7 +107,7 @@ fn a_primary_without_a_replica_is_never_replaced() {
         cfgserver_test_support::Node::alone(&lab),
     );
     manage(&node, &shards.section(NAME, &(spares(&[&spare]) + AFTER)));
-    wait_finding(&node, "cluster-one-copy", "it has no replica");
+    wait_finding(&node, "cluster-one-copy", "has no healthy replica: none exists");
     let replace = ["redis-cluster", "replace", &shards.servers[0].name(), "--yes"];
     expect(&node, &replace, 1, "it has no replica");
     shards.servers[0].kill();

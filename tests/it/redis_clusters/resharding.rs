@@ -58,7 +58,7 @@ fn shards_become_even_and_clients_notice_nothing() {
             "only the full shard gives"
         );
         assert_eq!(shards.servers[2].number(&["FCALL", "one", "0"]), 1);
-        expect(&node, &CHECK, 0, "even");
+        expect(&node, &CHECK, 0, ": balanced");
         expect(&node, &["history", NAME, "--full"], 0, "resharding by memory");
         wait_status(&node, "the largest slot", |status| {
             status["instances"][0]["largest-slot"].as_u64()
@@ -101,7 +101,7 @@ fn a_cancelled_resharding_closes_its_slots_and_can_go_on() {
             .iter()
             .for_each(|at| _ = shards.servers[*at].call(&["CLIENT", "PAUSE", "400", "WRITE"]));
         begin(&node);
-        expect(&node, &RESHARD, 1, "other work is under way");
+        expect(&node, &RESHARD, 1, "another operation is in progress");
         expect(&node, &["changes", "cancel", NAME], 0, "");
         wait_finding(&node, "cluster-change-cancelled", "changes resume carts");
         shards.wait_closed(keys + LISTS);
@@ -121,7 +121,7 @@ fn what_keeps_keys_from_moving_is_named_and_no_slot_stays_open() {
     let takers = |words: &[&str]| [2, 4].iter().for_each(|at| _ = shards.servers[*at].call(words));
     let before = shards.keys();
     takers(&["CONFIG", "SET", "maxmemory", "4500000"]);
-    expect(&node, &RESHARD, 1, "of its maxmemory free");
+    expect(&node, &RESHARD, 1, "free below maxmemory");
     takers(&["CONFIG", "SET", "maxmemory", "0"]);
     shards.servers[0].call(&["ACL", "SETUSER", "default", "-migrate"]);
     expect(&node, &RESHARD, 1, "NOPERM");
@@ -189,7 +189,7 @@ fn the_slot_of_a_big_key_stays() {
         .unwrap();
     first.call(&["SETRANGE", &big, "25000000", "x"]);
     let node = watcher(&lab, &shards, "");
-    let line = format!("in slot {}: these slots stay", first.slot_of(&big));
+    let line = format!("in slot {}: these slots are not moved", first.slot_of(&big));
     expect(&node, &CHECK, 2, &line);
     expect(&node, &RESHARD, 0, "");
     assert_eq!(first.number(&["STRLEN", &big]), 25_000_001);
@@ -235,7 +235,7 @@ fn an_output_buffer_that_is_too_small_leaves_no_slot_open() {
         shards.servers[0].call(&["CONFIG", "SET", "client-output-buffer-limit", "replica 1 1 0"]);
         let (code, said) = run(&node, &RESHARD);
         // The buffer fills only if enough is written while the slots are copied.
-        assert!(code == 0 || said.contains("did not move to"), "{said}");
+        assert!(code == 0 || said.contains("could not be migrated to"), "{said}");
         assert_eq!(writers.lost(), 0);
         shards.wait_closed(keys + LISTS);
     }

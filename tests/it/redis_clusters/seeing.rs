@@ -74,15 +74,15 @@ fn the_fleet_file_has_redis_clusters() {
         (
             seeds(&[first.clone(), other.servers[0].name()]),
             ":3",
-            "another Redis Cluster",
+            "belongs to a different Redis Cluster",
         ),
-        (seeds(&[spare.name()]), ":3", "in no Redis Cluster"),
+        (seeds(&[spare.name()]), ":3", "is not in a Redis Cluster"),
         (seeds(std::slice::from_ref(&plain)), ":3", "cluster-enabled"),
         (seeds(&[]), ":3", "at least one node"),
         (
             format!("{with_spare}[groups.{NAME}]\ninstances = [{plain:?}]\n"),
             ":1",
-            "name of a group",
+            "name of both a group",
         ),
         (
             with_spare.clone() + &other.section("other", &spares(&[&spare])),
@@ -92,7 +92,7 @@ fn the_fleet_file_has_redis_clusters() {
         (
             with_spare.clone() + &shards.section("twice", ""),
             ":5",
-            "lead to the Redis Cluster carts",
+            "belong to Redis Cluster carts",
         ),
     ];
     for (file, line, text) in refused {

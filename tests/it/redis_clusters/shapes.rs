@@ -56,7 +56,7 @@ fn shards_come_from_spares_and_become_spares() {
         let base = shards.section(NAME, &(spares(&new.each_ref()) + login));
         shards.servers.extend(new);
         let (code, said) = plan(lab, &node, &format!("{base}shards = 5\n"));
-        assert!(code == 1 && said.contains("it takes 4 spares"), "{said}");
+        assert!(code == 1 && said.contains("this needs 4 spares"), "{said}");
         let (code, said) = plan(lab, &node, &format!("{base}shards = 4\n"));
         assert!(
             code == 2 && said.contains("3 -> 4 shards") && said.contains("of 16384 move"),
@@ -113,7 +113,7 @@ fn an_apply_does_not_begin_again_what_was_cancelled() {
     expect(&node, &["changes", "pause"], 0, "");
     assert_eq!(apply(&lab, &node, &file, &["--no-wait"]).0, 0);
     let (code, said) = plan(&lab, &node, &file.replace("shards = 4", "shards = 2"));
-    assert!(code == 1 && said.contains("is under way"), "{said}");
+    assert!(code == 1 && said.contains("is in progress"), "{said}");
     expect(&node, &["changes", "cancel", NAME], 0, "");
     expect(&node, &["changes", "resume"], 0, "");
     wait_finding(&node, "cluster-change-cancelled", "");

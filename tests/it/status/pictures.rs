@@ -206,7 +206,7 @@ fn a_primary_that_is_up_and_refuses_writes_is_a_problem_with_the_reason() {
     fleet.refuse_writes("orders-server001", WriteRefusal::Memory { used, limit });
     let status = fleet.status();
     assert_eq!(status.health, Health::Degraded);
-    let reason = "OOM: 16.0 of 16.0 GiB of maxmemory are used, and nothing can be evicted";
+    let reason = "OOM: 16.0 of 16.0 GiB of maxmemory in use, and nothing can be evicted";
     assert_eq!(status.problems[0].text, format!("refuses writes: {reason}"));
     assert_eq!(status.problems[0].names, ["orders-server001"]);
     let shown = show_group(&fleet.group_status("orders-server001"), &[]);
@@ -235,7 +235,7 @@ fn a_group_of_one_instance_is_well_only_if_the_fleet_file_wants_it_so() {
     assert_eq!(names, ["forgotten"]);
     assert_eq!(
         status.problems[0].text,
-        "has one copy and cannot fail over: no replica is known"
+        "has no healthy replica and cannot fail over: no replica is known"
     );
     assert_eq!((status.without_pool.ok, status.without_pool.one_copy), (1, 1));
 }
@@ -247,7 +247,7 @@ fn a_node_without_contact_says_how_old_its_picture_is() {
     let status = fleet.status();
     assert_eq!(status.health, Health::Unknown);
     let text = show(&status, &StatusView::Overview, PlanDetail::Short);
-    let expected = "cluster 7f3a91c2 UNKNOWN: no leader for 12 s; node 1 shows what it knew at 02:10:21";
+    let expected = "cluster 7f3a91c2 UNKNOWN: no leader for 12 s; node 1 shows its state as of 02:10:21";
     assert!(text.starts_with(expected), "{text}");
     // A leader that has lost its majority is none either.
     (fleet.node.leader, fleet.node.contact_ms) = (Some(1), Some(12_000));
@@ -263,8 +263,8 @@ fn a_failed_node_is_a_problem_with_what_may_still_fail() {
         assert_eq!(status.problems[0].kind, "node-down");
         status.problems[0].text.clone()
     });
-    assert!(texts[0].ends_with("; 1 more may fail"), "{texts:?}");
-    assert!(texts[1].ends_with("; no other node may fail"), "{texts:?}");
+    assert!(texts[0].ends_with("; the cluster can lose 1 more"), "{texts:?}");
+    assert!(texts[1].ends_with("; the cluster cannot tolerate another node failure"), "{texts:?}");
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn a_node_on_a_drained_host_is_expected_to_be_away() {
         status
             .notes
             .iter()
-            .any(|note| note.text == "node 3 is away: its host is drained"),
+            .any(|note| note.text == "node 3 is offline: its host is drained"),
         "{:?}",
         status.notes
     );
@@ -292,7 +292,7 @@ fn a_primary_that_does_not_reply_is_mentioned_before_it_counts_as_down() {
     assert_eq!(fleet.status().notes, [], "only the leader asks every second");
     (fleet.node.leader, fleet.node.role) = (Some(1), RaftRole::Leader);
     let status = fleet.status();
-    let expected = "orders-server001: its primary has not replied for 8 s; after 30 s it counts as down";
+    let expected = "orders-server001: its primary has not replied for 8 s (considered down after 30 s)";
     assert_eq!(status.notes[0].text, expected);
     assert_eq!(status.problems, []);
 }
@@ -307,7 +307,7 @@ fn a_full_disk_of_any_node_is_a_problem() {
         ("disk-full", "node 1")
     );
     assert!(
-        status.problems[0].text.contains("(9 MiB are free)"),
+        status.problems[0].text.contains("(9 MiB free)"),
         "{:?}",
         status.problems
     );
@@ -420,7 +420,7 @@ fn a_region_that_could_not_take_over_is_a_problem_unless_its_host_is_drained() {
     assert_eq!(kinds(&status), ["host-down", "one-copy", "region-not-ready"]);
     let problem = &status.problems[2];
     assert_eq!((problem.what.as_str(), problem.count), ("region nj", 1));
-    assert!(problem.text.starts_with("could not take 20 groups over"), "{problem:?}");
+    assert!(problem.text.starts_with("has no healthy replica of 20 groups and could not take them over"), "{problem:?}");
     let series = "cfgserver_problems{kind=\"region-not-ready\"} 1";
     assert!(fleet.metrics(&mut SwitchCounts::default()).contains(series));
     fleet.drain(host);
@@ -464,7 +464,7 @@ fn what_a_failover_lost_or_gave_up_is_a_problem_as_long_as_its_alert_fires() {
     lossy.lose_writes("orders-server001", 9 * 60_000);
     let status = lossy.status();
     assert_eq!(kinds(&status), ["lost-writes"]);
-    let expected = "7 writes to 5 keys were lost (924 bytes), found 9 min ago: cfgserver lost orders-server001";
+    let expected = "7 writes to 5 keys were lost (924 bytes), detected 9 min ago: cfgserver lost orders-server001";
     assert_eq!(status.problems[0].text, expected);
     let mut lossy = fleet();
     lossy.lose_writes("orders-server001", 11 * 60_000);

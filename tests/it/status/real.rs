@@ -76,11 +76,11 @@ fn a_good_night_and_a_bad_one() {
     second.kill();
     let bad = wait_for("the host is down and its primary is replaced", FAILOVER, || {
         let (code, text) = status(&address, &[]);
-        let is_over = text.contains("its primary was replaced within") && text.contains("2 groups have one copy");
+        let is_over = text.contains("its primary was replaced within") && text.contains("2 groups have no healthy replica");
         (code == 2 && is_over).then_some(text)
     });
     assert!(
-        bad.contains("DEGRADED: 1 host is down, 2 groups have one copy"),
+        bad.contains("DEGRADED: 1 host is down, 2 groups have no healthy replica"),
         "{bad}"
     );
     assert!(bad.contains(&format!("!  host {EAST}")), "{bad}");
@@ -101,7 +101,7 @@ fn a_good_night_and_a_bad_one() {
     one_group(&address, &kept);
     let (code, unknown) = status(&address, &["sigma-server3"]);
     assert!(
-        code == 1 && unknown.contains("there is no such group") && unknown.contains("did you mean sigma-server"),
+        code == 1 && unknown.contains("there is no group, pool, host, zone or region named") && unknown.contains("did you mean sigma-server"),
         "{code} {unknown}"
     );
     other_names(&address, &kept);
@@ -122,7 +122,7 @@ fn other_names(address: &str, instance: &Redis) {
         [at.as_str(), "sigma-server1", "primary"],
         "{host}"
     );
-    assert!(of(&at).starts_with("sigma-server1 ONE COPY: "));
+    assert!(of(&at).starts_with("sigma-server1 NO REPLICA: "));
     assert!(row(&of("nodes"), "1").contains(&"leader"));
     assert!(row(&of("groups"), "sigma-server2").contains(&"sigma"));
 }
@@ -131,7 +131,7 @@ fn other_names(address: &str, instance: &Redis) {
 fn one_group(address: &str, primary: &Redis) {
     let (code, text) = status(address, &["sigma-server1"]);
     assert!(
-        code == 2 && text.starts_with("sigma-server1 ONE COPY: "),
+        code == 2 && text.starts_with("sigma-server1 NO REPLICA: "),
         "{code} {text}"
     );
     assert!(
@@ -163,7 +163,7 @@ fn further_nodes_are_asked_and_a_cluster_without_leader_says_so() {
         let (code, text) = status(&nodes, &[]);
         (code == 2 && text.contains("DEGRADED: 1 node is down")).then_some(text)
     });
-    assert!(text.contains("no other node may fail"), "{text}");
+    assert!(text.contains("the cluster cannot tolerate another node failure"), "{text}");
     assert!(
         text.contains(&format!("cfgserver: the node at {}: ", addresses[0])),
         "{text}"
@@ -174,7 +174,7 @@ fn further_nodes_are_asked_and_a_cluster_without_leader_says_so() {
         let (code, text) = status(&nodes, &[]);
         (code == 2 && text.contains("UNKNOWN: no leader for ")).then_some(text)
     });
-    assert!(text.contains("; node 3 shows what it knew at "), "{text}");
+    assert!(text.contains("; node 3 shows its state as of "), "{text}");
     assert_eq!(status(&addresses[0], &[]).0, 1, "no node answers");
     assert_eq!(status(&addresses[2], &["hosts", "pools"]).0, 64);
 }

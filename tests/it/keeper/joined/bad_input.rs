@@ -125,7 +125,7 @@ fn orders_that_are_given_while_no_keeper_has_the_pair_are_carried_out_once() {
 fn a_big_key_that_differs_is_named_and_copied_on_request() {
     let Some(lab) = Lab::open() else { return };
     let regions = with_a_big_key_that_differs(&lab);
-    regions.expect(&["joined", "carts", "--compare"], 2, "some keys not settled");
+    regions.expect(&["joined", "carts", "--compare"], 2, "some keys unsettled");
     let writers = Writers::start(&regions, &[BJ, NJ]);
     regions.expect(&["joined", "carts", "--big", "--yes"], 0, "");
     assert_eq!(regions.call(NJ, &["LINDEX", "feed", "0"]).text(), "nj");
@@ -202,7 +202,7 @@ fn what_is_not_passed_on_is_named_and_stops_nothing() {
     wait_until("both are counted", FAILOVER, || {
         regions.row()["unfit"].as_object().is_some_and(|kinds| kinds.len() == 2)
     });
-    wait_status(&regions, "not passed on");
+    wait_status(&regions, "not relayed");
     assert_eq!(regions.wait_equal(), 100);
 
     for side in [BJ, NJ] {
@@ -245,5 +245,5 @@ fn a_key_that_differs_without_a_write_is_copied_and_reported_as_a_defect() {
     regions.expect(&["joined", "carts", "--compare"], 2, "2 keys differed");
     assert_eq!(regions.wait_equal(), 100);
     assert_eq!(regions.get(NJ, "old:7"), "7");
-    wait_status(&regions, "defect");
+    wait_status(&regions, "a bug in cfgserver");
 }

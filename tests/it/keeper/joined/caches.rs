@@ -94,13 +94,13 @@ pub(super) fn evict(lab: &Lab, server: &Path) {
         .each_ref()
         .map(|keeper| std::fs::read_to_string(keeper.folder.join("log")).unwrap());
     assert_eq!(
-        logs.concat().matches("copies all keys").count(),
+        logs.concat().matches("starting initial sync").count(),
         1,
         "only the first sync"
     );
     wait_until("nj stops evicting what bj sends back", FAILOVER, || {
         let (code, text) = regions.run(&["joined", "carts", "--compare"]);
-        code == 0 && text.contains("keys skipped, the others equal")
+        code == 0 && text.contains("keys skipped, the rest equal")
     });
 
     regions.expect(&["joined", "carts", "--flush"], 64, "--yes");
