@@ -355,7 +355,7 @@ fn a_founder_with_another_secret_ends_and_the_others_wait_for_it() {
     for node in &mut cluster.nodes[..2] {
         node.start();
         wait_until("it waits for the others", SOON, || {
-            node.log_text().contains("waiting for the other founders")
+            node.log_text().contains("waiting for the other bootstrap peers")
         });
     }
     cluster.nodes[2].start();

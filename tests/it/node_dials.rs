@@ -202,7 +202,7 @@ fn a_foreign_sentinel_is_warned_of_once() {
     let master = node.call(&["SENTINEL", "MASTER", "alpha"]);
     assert_eq!(master.field("foreign-sentinels"), Some("127.0.0.1:12"));
     assert_eq!(node.primary_of("alpha"), 11, "nothing is adopted");
-    let warnings = || node.log_text().matches("a Sentinel that is not ours").count();
+    let warnings = || node.log_text().matches("a foreign Sentinel monitors").count();
     wait_until("there is a warning", SOON, || warnings() > 0);
     assert_eq!(warnings(), 1);
 }

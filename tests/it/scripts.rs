@@ -189,7 +189,7 @@ fn a_node_that_refuses_scripts_runs_none() {
     wait_until("the leader says why", SOON, || {
         cluster.nodes[at]
             .log_text()
-            .contains("scripts are not run by this node")
+            .contains("this node does not run scripts")
     });
     assert_eq!(notify.lines(), Vec::<String>::new());
 }

@@ -81,10 +81,11 @@ fn a_printed_command_asks_the_nodes_that_were_named() {
             .find(|command| command.contains(verb))
             .unwrap()
     };
+    assert!(status.contains("observe mode"), "{status}");
     let (code, text) = paste(of("import"));
     assert_eq!(code, 0, "{text}");
-    wait_until("mode observe has ended", SOON, || {
-        !run(&["status", "--node", &place]).1.contains("mode observe")
+    wait_until("observe mode has ended", SOON, || {
+        !run(&["status", "--node", &place]).1.contains("observe mode")
     });
     let (code, text) = paste(of("resume"));
     assert_eq!(code, 0, "{text}");

@@ -284,8 +284,8 @@ impl Fleet {
         let insists = [
             ("--allow-revert", "--allow-revert"),
             ("-> cancelled", "--overwrite"),
-            ("To begin it again", "--overwrite"),
-            ("left alone | redis cluster ", "--overwrite"),
+            ("To restart the move", "--overwrite"),
+            ("(not reverted) | redis cluster ", "--overwrite"),
         ];
         match insists.iter().find(|(text, _)| said.contains(text)) {
             Some((_, option)) => self.command(&[&words[..], &[option]].concat()),

@@ -13,7 +13,7 @@ use crate::moment::{last, ms};
 const SNAPSHOT_MS_MAX: u64 = 480_000;
 const READING_MS: u64 = 1_000;
 /// The refusal of `apply` for a new group with two masters follows their addresses.
-const TWO_MASTERS: &str = " have data or replicas, and neither follows the other";
+const TWO_MASTERS: &str = " have data or replicas, and neither replicates from the other";
 
 /// Does what a complaint, or the refusal of a command, calls for.
 pub(crate) fn apply(run: &mut Run, complaint: &str) {
@@ -110,7 +110,7 @@ fn look_after(fleet: &mut Fleet, complaint: &str) {
         if status.contains("redis-cluster close") {
             fleet.command(&["redis-cluster", "close", name, "--yes"]);
         }
-        if status.contains("To go on: cfgserver changes") {
+        if status.contains("To continue: cfgserver changes") {
             fleet.command(&["changes", "resume", name]);
         }
     }

@@ -71,7 +71,7 @@ fn an_agent_takes_over_from_0_4_0_without_restarting_the_proxy() {
 
     let agent = recorded.start_agent(&lab, node.port);
     wait_until("a version below the stored one is ignored", SOON, || {
-        recorded.text("log").contains("older version")
+        recorded.text("log").contains("outdated version")
     });
     node.change(|script| _ = script.groups.insert("group-0".to_owned(), (12, version + 1)));
     wait_until("the hook runs for a newer version", SOON, || {

@@ -59,7 +59,8 @@ class Joined(Scene):
 
     def filled_per_s(self):
         with open(self.keepers[1].log, encoding="utf-8") as log:
-            line = next(line for line in log if "all keys are copied" in line)
+            # The second wording is that of 0.4.0.
+            line = next(line for line in log if "initial sync complete" in line or "all keys are copied" in line)
         fields = dict(word.split("=") for word in line.split() if "=" in word)
         return round(int(fields["keys"]) * 1_000 / int(fields["ms"]))
 

@@ -138,7 +138,7 @@ pub(super) fn change_shards(run: &mut Run) {
     run.say(format!("{cluster} is to have {} shards", run.fleet.shards[at].wanted));
     // After replacements, both spares may stand on one host.
     let planned = run.fleet.command(&["plan", "fleet.toml"]);
-    if planned.code == 1 && (planned.said().contains("it takes 2 spares") || !run.is_alone()) {
+    if planned.code == 1 && (planned.said().contains("this needs 2 spares") || !run.is_alone()) {
         run.say(format!("that is refused: {}", planned.said()));
         toggle(run);
         return run.meanwhile();
