@@ -1,15 +1,15 @@
-# Three nodes with names that stay while the addresses of their pods change.
+# A three-node cluster. The nodes use stable DNS names, so pod IP addresses can change.
 #
-# Before "kubectl apply": put your image and a secret in. Afterwards: kubectl exec cfgserver-0 -- cfgserver status
+# Fill in your image and a secret before "kubectl apply". Then check with: kubectl exec cfgserver-0 -- cfgserver status
 apiVersion: v1
 kind: Secret
 metadata:
   name: cfgserver
 stringData:
-  # What "head -c 32 /dev/urandom | base64" prints. No node starts with an empty one.
+  # Generate with "head -c 32 /dev/urandom | base64". Nodes refuse to start with an empty secret.
   cluster.secret: ""
 ---
-# The options of each node: a pod reads the file with its name. All have the same peers.
+# Per-node configuration: each pod reads the file named after it. All nodes have the same peers.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -25,7 +25,7 @@ data:
     node-id = 3
     peers = "1=cfgserver-0.cfgserver-nodes:26379,2=cfgserver-1.cfgserver-nodes:26379,3=cfgserver-2.cfgserver-nodes:26379"
 ---
-# Gives each node its name, such as cfgserver-0.cfgserver-nodes. Nodes must find each other before they are ready.
+# Gives each node a DNS name, such as cfgserver-0.cfgserver-nodes. Nodes must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -39,7 +39,7 @@ spec:
     - name: sentinel
       port: 26379
 ---
-# For clients: any node that answers lookups.
+# For clients: routes to any node that answers lookups.
 apiVersion: v1
 kind: Service
 metadata:
@@ -68,7 +68,7 @@ metadata:
 spec:
   serviceName: cfgserver-nodes
   replicas: 3
-  # A cluster is founded when all its nodes run. Updates still replace one pod after the other.
+  # The cluster bootstraps only when all its nodes are running. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 5
   selector:
@@ -79,7 +79,7 @@ spec:
       labels:
         app: cfgserver
     spec:
-      # Its variables would look like options of the program.
+      # Service link variables (CFGSERVER_*) would be mistaken for cfgserver options.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 10
       securityContext:
@@ -110,7 +110,7 @@ spec:
               value: /etc/cfgserver/secret/cluster.secret
             - name: CFGSERVER_HTTP_LISTEN
               value: 0.0.0.0:9121
-            # Not the top folder of the volume, which belongs to root.
+            # A subdirectory, because the volume's top-level directory is owned by root.
             - name: CFGSERVER_DATA_DIR
               value: /var/lib/cfgserver/node
           ports:
@@ -156,7 +156,7 @@ spec:
         - name: secret
           secret:
             secretName: cfgserver
-            # Readable for the group of the node only.
+            # Readable only by the node's group.
             defaultMode: 0440
   volumeClaimTemplates:
     - metadata:
