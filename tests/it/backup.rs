@@ -177,7 +177,10 @@ fn a_file_or_folder_that_cannot_be_used_is_refused_and_stays_as_it_is() {
     let started = cfgserver().args(options).arg(&folder).output().unwrap();
     let (code, text) = shown(&started);
     assert_eq!(code, 1, "{text}");
-    assert!(text.contains("is incomplete because a restore was interrupted"), "{text}");
+    assert!(
+        text.contains("is incomplete because a restore was interrupted"),
+        "{text}"
+    );
 }
 
 #[test]

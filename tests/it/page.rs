@@ -50,7 +50,13 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     map::commands_work(&browser);
     browser.follow(HOSTILE);
     let switch = format!("{from} → {to}");
-    browser.wait_for_all(&[HOSTILE, &switch, ": clients are directed to ", "down for ", "no healthy replica"]);
+    browser.wait_for_all(&[
+        HOSTILE,
+        &switch,
+        ": clients are directed to ",
+        "down for ",
+        "no healthy replica",
+    ]);
     let markup = browser.run("return document.querySelectorAll('img, main b b').length + document.title");
     assert!(markup.as_str().unwrap().starts_with("0DEGRADED"), "{markup}");
 

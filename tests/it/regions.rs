@@ -147,7 +147,10 @@ fn each_pool_returns_to_its_home_by_one_command_or_by_a_failover() {
     let (code, text) = region(&node, &["home", "--yes"]);
     assert_eq!((code, primaries()), (0, [EAST, WEST].map(str::to_owned)), "{text}");
     assert_eq!(groups[0][0].call(&["GET", "last"]).text(), "write");
-    assert_eq!(region(&node, &["home"]), (0, "all primaries are in the home region\n".to_owned()));
+    assert_eq!(
+        region(&node, &["home"]),
+        (0, "all primaries are in the home region\n".to_owned())
+    );
 
     wait_until("the switch away is possible", SOON, || {
         region(&node, &["switch", "bj", "--yes"]).0 == 0

@@ -159,7 +159,10 @@ fn split(prepare: impl FnOnce(&mut Cluster)) {
     let (began, mut cleans_since) = (now(), None);
     let mut is_done = |node: &Node| {
         let left = node.try_call(&["CFG", "CHANGES"]).map(|lines| lines.to_string());
-        if left.as_ref().is_some_and(|left| left.contains("are deleting each other's keys")) {
+        if left
+            .as_ref()
+            .is_some_and(|left| left.contains("are deleting each other's keys"))
+        {
             cleans_since.get_or_insert_with(now);
         }
         let primary = node.primary_of("sigma-b-s1");

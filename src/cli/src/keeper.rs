@@ -28,7 +28,7 @@ pub(super) struct KeeperArgs {
     /// Address to listen on for replicas in other regions
     #[arg(long, value_name = "IP:PORT")]
     listen: SocketAddr,
-    /// Address to advertise to replicas and nodes [default: --listen]
+    /// Address to advertise to replicas and nodes [default: the --listen address]
     #[arg(long, value_name = "IP:PORT")]
     advertise: Option<Address>,
     /// Directory for the replication backlogs

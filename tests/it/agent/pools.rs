@@ -98,10 +98,7 @@ fn check_names_the_share_of_keys_that_would_move() {
         String::from_utf8(agent.run(&["check"]).stdout).unwrap()
     };
     let same = check("   - 127.0.0.1:11:1 s0\n   - 127.0.0.1:12:1 s1\n");
-    assert!(
-        same.contains("pool shop tracks cluster pool shop, version 5"),
-        "{same}"
-    );
+    assert!(same.contains("pool shop tracks cluster pool shop, version 5"), "{same}");
     assert!(same.contains("n.yml line 9: shop/s1 tracks group shop-s1"), "{same}");
     let swapped = check("   - 127.0.0.1:12:1 s0\n   - 127.0.0.1:11:1 s1\n");
     assert!(

@@ -144,7 +144,10 @@ fn a_server_that_tracks_no_group_blocks_a_drain_and_fails_the_status_after_a_fai
         code == 0 && status.contains("shop/typed will still point to")
     });
     let (code, said) = drain(&fleet, &fleet.alpha[0], &[]);
-    assert!(code == 1 && said.contains("shop/typed does not track a group"), "{said}");
+    assert!(
+        code == 1 && said.contains("shop/typed does not track a group"),
+        "{said}"
+    );
     assert_eq!(fleet.run(&["failover", "alpha", "--yes"]).0, 0);
     let (code, status) = fleet.run(&["status"]);
     assert!(code == 2 && status.contains("writes to shop/typed fail"), "{status}");

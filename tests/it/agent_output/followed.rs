@@ -99,7 +99,8 @@ async fn keys_move_only_if_the_operator_allows_it() {
     assert_eq!(output.apply(&other_hash).await, ApplyOutcome::Unchanged);
     let fault = output.status().pools["alpha"].fault.clone().unwrap();
     assert!(
-        fault.contains(" % of its keys would move to a different Redis instance") && fault.contains("allow-key-moves = [\"alpha\"]"),
+        fault.contains(" % of its keys would move to a different Redis instance")
+            && fault.contains("allow-key-moves = [\"alpha\"]"),
         "{fault}"
     );
     assert_eq!((folder.read("proxy.yml"), version(&output)), (POOL.to_owned(), None));

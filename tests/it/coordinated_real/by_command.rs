@@ -15,7 +15,10 @@ fn an_operator_moves_a_primary_and_is_asked_where_writes_may_be_lost() {
     let (code, text) = run(node, &["failover", "alpha", "--check"]);
     assert!(code == 0 && text.contains("no writes will be lost"), "{code}: {text}");
     let (code, text) = run(node, &["failover", "alpha", "--to", "127.0.0.1:1"]);
-    assert!(code == 1 && text.contains("is not a replica of alpha"), "{code}: {text}");
+    assert!(
+        code == 1 && text.contains("is not a replica of alpha"),
+        "{code}: {text}"
+    );
     let (code, text) = run(node, &["failover", "beta"]);
     assert!(code == 1 && text.contains("there is no group beta"), "{code}: {text}");
     assert_eq!(primary(), first, "nothing was done so far");

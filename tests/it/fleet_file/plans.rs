@@ -383,7 +383,9 @@ fn what_is_in_no_file_goes_only_with_its_number() {
     wanted.prune = Some(2);
     let (_, text) = cluster.refusal(&wanted);
     assert!(
-        text.contains("would remove 1 pool and 2 of 3 groups. If this is intended: cfgserver apply fleet.toml --prune 3"),
+        text.contains(
+            "would remove 1 pool and 2 of 3 groups. If this is intended: cfgserver apply fleet.toml --prune 3"
+        ),
         "{text}"
     );
     wanted.prune = Some(3);

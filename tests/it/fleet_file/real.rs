@@ -117,7 +117,10 @@ fn instances_with_data_of_their_own_are_not_put_into_one_group() {
         "{silent}"
     );
     let (code, refused) = operator.run(&["apply", "--yes"], &text.replace(", \"127.0.0.1:1\"", ""));
-    assert!(code == 1 && refused.contains("neither replicates from the other"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("neither replicates from the other"),
+        "{refused}"
+    );
     assert_eq!(other.call(&["GET", "b"]).text(), "1");
 }
 

@@ -172,7 +172,9 @@ fn a_pool_of_replicas_is_for_reads_unless_another_file_has_their_primaries() {
         let imported = import(&files, &known);
         let names: Vec<&str> = imported.fleet.pools.keys().map(PoolName::as_str).collect();
         assert_eq!(names, ["write"]);
-        assert!(imported.notes[0].starts_with("a.yml:1: pool read was skipped: all its servers are currently replicas"));
+        assert!(
+            imported.notes[0].starts_with("a.yml:1: pool read was skipped: all its servers are currently replicas")
+        );
     }
     let imported = both(&by_info);
     assert_eq!(pools(&imported), [format!("shop {NORTH} {SOUTH}")]);

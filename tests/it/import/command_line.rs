@@ -112,10 +112,7 @@ fn one_refused_group_means_that_nothing_is_done_and_the_others_can_be_asked_for(
     let refused = import(node.port, &[shown(&file), "--apply"]);
     let found = text(&refused.stdout) + &text(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1), "{found}");
-    assert!(
-        found.contains("! b: refused, group a has the same address"),
-        "{found}"
-    );
+    assert!(found.contains("! b: refused, group a has the same address"), "{found}");
     assert!(node.call(&["CFG", "GROUPS"]).items().is_empty());
     let done = said(&import(node.port, &[shown(&file), "--apply", "--group", "a"]));
     assert!(done.ends_with("a: done\nDone.\n"), "{done}");

@@ -91,7 +91,11 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
     browser.wait_for_all(&["All clients are served", "shop-s0 unavailable for "]);
     assert_eq!(browser.run(places), before, "hosts keep their places");
     browser.run("document.querySelector('.lane-0 a').click()");
-    browser.wait_for_all(&["1 change", "marked down: quorum reached after ", ": clients are directed to "]);
+    browser.wait_for_all(&[
+        "1 change",
+        "marked down: quorum reached after ",
+        ": clients are directed to ",
+    ]);
 
     groups[1].iter_mut().for_each(Redis::kill);
     browser.wait_for("shop-s1 is down");

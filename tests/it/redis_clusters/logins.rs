@@ -33,8 +33,17 @@ fn a_spare_gets_the_passwords_and_a_missing_right_is_named() {
     let old = shards.servers[1].name();
     let by_open = ["redis-cluster", "replace", &old, "--by", &open.name(), "--yes"];
     expect(&node, &by_open, 1, "requires no authentication");
-    assert!(status(&node)["spares"].to_string().contains("requires no authentication"));
-    expect(&node, &["redis-cluster", "replace", &old, "--yes"], 0, "has been replaced");
+    assert!(
+        status(&node)["spares"]
+            .to_string()
+            .contains("requires no authentication")
+    );
+    expect(
+        &node,
+        &["redis-cluster", "replace", &old, "--yes"],
+        0,
+        "has been replaced",
+    );
     spare.password = "secret-of-carts".to_owned();
     assert!(spare.copies(&shards.servers[0]));
     wait_well(&node, 6);

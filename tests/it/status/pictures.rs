@@ -264,7 +264,10 @@ fn a_failed_node_is_a_problem_with_what_may_still_fail() {
         status.problems[0].text.clone()
     });
     assert!(texts[0].ends_with("; the cluster can lose 1 more"), "{texts:?}");
-    assert!(texts[1].ends_with("; the cluster cannot tolerate another node failure"), "{texts:?}");
+    assert!(
+        texts[1].ends_with("; the cluster cannot tolerate another node failure"),
+        "{texts:?}"
+    );
 }
 
 #[test]
@@ -420,7 +423,12 @@ fn a_region_that_could_not_take_over_is_a_problem_unless_its_host_is_drained() {
     assert_eq!(kinds(&status), ["host-down", "one-copy", "region-not-ready"]);
     let problem = &status.problems[2];
     assert_eq!((problem.what.as_str(), problem.count), ("region nj", 1));
-    assert!(problem.text.starts_with("has no healthy replica of 20 groups and could not take them over"), "{problem:?}");
+    assert!(
+        problem
+            .text
+            .starts_with("has no healthy replica of 20 groups and could not take them over"),
+        "{problem:?}"
+    );
     let series = "cfgserver_problems{kind=\"region-not-ready\"} 1";
     assert!(fleet.metrics(&mut SwitchCounts::default()).contains(series));
     fleet.drain(host);

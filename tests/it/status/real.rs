@@ -76,7 +76,8 @@ fn a_good_night_and_a_bad_one() {
     second.kill();
     let bad = wait_for("the host is down and its primary is replaced", FAILOVER, || {
         let (code, text) = status(&address, &[]);
-        let is_over = text.contains("its primary was replaced within") && text.contains("2 groups have no healthy replica");
+        let is_over =
+            text.contains("its primary was replaced within") && text.contains("2 groups have no healthy replica");
         (code == 2 && is_over).then_some(text)
     });
     assert!(
@@ -101,7 +102,9 @@ fn a_good_night_and_a_bad_one() {
     one_group(&address, &kept);
     let (code, unknown) = status(&address, &["sigma-server3"]);
     assert!(
-        code == 1 && unknown.contains("there is no group, pool, host, zone or region named") && unknown.contains("did you mean sigma-server"),
+        code == 1
+            && unknown.contains("there is no group, pool, host, zone or region named")
+            && unknown.contains("did you mean sigma-server"),
         "{code} {unknown}"
     );
     other_names(&address, &kept);
@@ -163,7 +166,10 @@ fn further_nodes_are_asked_and_a_cluster_without_leader_says_so() {
         let (code, text) = status(&nodes, &[]);
         (code == 2 && text.contains("DEGRADED: 1 node is down")).then_some(text)
     });
-    assert!(text.contains("the cluster cannot tolerate another node failure"), "{text}");
+    assert!(
+        text.contains("the cluster cannot tolerate another node failure"),
+        "{text}"
+    );
     assert!(
         text.contains(&format!("cfgserver: the node at {}: ", addresses[0])),
         "{text}"
