@@ -11,6 +11,9 @@ use super::{Finding, FleetStatus, findings, requests};
 
 /// Maximum acceptable time for a proxy to pick up a change.
 const BEHIND_MS_MAX: DurationMs = 10_000;
+/// The same for an agent that has not reported since the change. It is probably down, and its proxy may
+/// be sending requests to an old primary.
+const UNREPORTED_MS_MAX: DurationMs = 3_000;
 
 /// A proxy as listed by `CFG PROXIES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +113,12 @@ impl ProxyRow {
     /// Whether the proxy is overdue in picking up a change. One that is waiting for its turn to
     /// restart is exempt, since it still tracks failovers.
     fn is_late(&self) -> bool {
-        !self.fails() && self.state != "waits" && self.behind_ms() > BEHIND_MS_MAX && self.later_ring().is_none()
+        let limit_ms = if self.silent_ms >= self.behind_ms() {
+            UNREPORTED_MS_MAX
+        } else {
+            BEHIND_MS_MAX
+        };
+        !self.fails() && self.state != "waits" && self.behind_ms() > limit_ms && self.later_ring().is_none()
     }
 
     /// Returns a pool whose hash ring is newer on the proxy than in the cluster.
@@ -386,6 +394,19 @@ mod tests {
         let mut missing = drained(&["10.1.0.8"]);
         missing.add_proxies(silent());
         assert_eq!(missing.problems[0].kind, "proxy-silent");
+    }
+
+    #[test]
+    fn a_proxy_is_late_sooner_if_its_agent_has_not_reported_since_the_change() {
+        let is_late = |behind_ms, silent_ms| {
+            ProxyRow {
+                silent_ms,
+                ..proxy("10.0.0.1:1", "runs", behind_ms)
+            }
+            .is_late()
+        };
+        assert!(is_late(4_000, 30_000) && is_late(11_000, 100));
+        assert!(!is_late(2_000, 30_000) && !is_late(4_000, 100) && !is_late(0, 30_000));
     }
 
     #[test]
