@@ -66,6 +66,7 @@ mod store;
 mod store_damage;
 mod store_process;
 mod store_ruin;
+mod supervised;
 mod tables;
 mod tls;
 mod topology;

@@ -13,6 +13,7 @@ sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 import at_rest
 import fanout
 import fleet_file
+import forward
 import keeper
 import limits
 import lookups
@@ -31,7 +32,7 @@ SECTIONS = {"lookups": lookups.measure, "lists": lookups.lists, "fanout": fanout
             "pools": pools.measure, "fleet-file": fleet_file.measure, "monitoring": monitoring.measure,
             "rest": at_rest.measure, "storm": storm.measure, "writes": raft.writes, "leader-loss": raft.leader_loss,
             "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure, "joined": regions.measure_joined,
-            "proxy": proxy.measure}
+            "proxy": proxy.measure, "forward": forward.measure}
 # Factors for counts and durations with --quick and --smoke.
 QUICK, SMOKE = 0.2, 0.005
 

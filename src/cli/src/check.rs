@@ -22,8 +22,15 @@ const LOST_WRITES_BYTES: u64 = 1 << 30;
 /// Validates the merged settings and builds the node's configuration. Reads only secret and
 /// certificate files.
 pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
-    let node_id = layer.node_id.map_or(1, BoundedInt::get);
     let listen = layer.listen.or(layer.tls_listen).unwrap_or(LISTEN);
+    let node_id = match (layer.node_id, &layer.peers) {
+        (Some(id), _) => id.get(),
+        (None, Some(peers)) if !peers.has_ids => {
+            let system = rustix::system::uname();
+            peers.own_id(listen, layer.advertise.as_ref(), &system.nodename().to_string_lossy())?
+        }
+        (None, _) => 1,
+    };
     let limits = limits(&layer)?;
     check_port(("proxy-listen", layer.proxy_listen), ("listen", Some(listen)))?;
     if layer.proxy_allow.is_some() && layer.proxy_listen.is_none() {
@@ -67,6 +74,8 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
         secret,
         previous_cluster_secret_file: layer.previous_cluster_secret_file,
         previous_secret,
+        initial_password: read(&layer.initial_password_file, "initial-password-file")?,
+        initial_password_file: layer.initial_password_file,
         log_level: layer.log_level.unwrap_or_default(),
         log_format: layer.log_format.unwrap_or_default(),
         strict_sentinel: layer.strict_sentinel == Some(YesNo::Yes),
@@ -93,7 +102,7 @@ fn founding(node_id: NodeId, peers: Option<Peers>, join: Option<HostPort>) -> an
         (Some(_), Some(_)) => {
             bail!("peers and join are mutually exclusive: peers bootstraps a cluster, join waits to be added to one")
         }
-        (Some(peers), None) if peers.0.contains_key(&node_id) => Ok(BootstrapMode::Peers(peers.0)),
+        (Some(peers), None) if peers.addresses.contains_key(&node_id) => Ok(BootstrapMode::Peers(peers.addresses)),
         (Some(peers), None) => bail!("node-id {node_id} is not among the peers ({peers})"),
     }
 }

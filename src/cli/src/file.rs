@@ -6,12 +6,16 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::anyhow;
+use cfgserver_io::secret::Secret;
 use cfgserver_model::text;
 use cfgserver_node::ServeConfig;
 use toml::de::{DeTable, DeValue};
 
 use crate::Layer;
 use crate::check::config_of;
+
+/// The one variable without an option, because a command line is public.
+const INITIAL_PASSWORD: &str = "CFGSERVER_INITIAL_PASSWORD";
 
 impl Layer {
     /// Parses settings from the content of a TOML file. `path` is only used in error messages.
@@ -75,7 +79,18 @@ pub(super) fn load(
     flags: Layer,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> anyhow::Result<ServeConfig> {
-    let above = flags.over(Layer::from_environment(environment)?);
+    let environment = Vec::from_iter(environment);
+    let mut config = merge(flags.over(Layer::from_environment(environment.clone())?))?;
+    if config.initial_password.is_none() {
+        let mut variables = environment.iter();
+        let set = variables.find(|(name, value)| name == INITIAL_PASSWORD && !value.is_empty());
+        config.initial_password = set.map(|(_, value)| Secret::new(value.as_encoded_bytes()));
+    }
+    Ok(config)
+}
+
+/// Puts the configuration file, if one is named, below the other settings.
+fn merge(above: Layer) -> anyhow::Result<ServeConfig> {
     let Some(path) = above.config.clone() else {
         return config_of(above);
     };

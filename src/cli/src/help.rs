@@ -37,6 +37,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         &[
             "serve",
             "check-config",
+            "run",
             "agent",
             "keeper",
             "fleet",
@@ -81,7 +82,7 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver history", &["audit", "events", "log", "logs"]),
     ("cfgserver plan FILE", &["diff"]),
     ("cfgserver import FILE", &["migrate", "sentinel"]),
-    ("cfgserver serve", &["daemon", "run", "server", "start"]),
+    ("cfgserver serve", &["daemon", "server", "start"]),
     ("cfgserver serve --join HOST", &["join"]),
     ("cfgserver reset-password", &["passwd", "password"]),
     (

@@ -421,7 +421,7 @@ impl PrefixedEnv {
 
     /// Reads a password from the first of: the file given as an option, the file named by
     /// `{variable}_FILE`, the variable itself.
-    fn password(
+    pub(super) fn password(
         &mut self,
         file: Option<PathBuf>,
         option: &'static str,

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -14,10 +13,12 @@ use anyhow::anyhow;
 use cfgserver_failover::detection::Probing;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_io::tls::AuthClients;
-use cfgserver_model::{HostPort, Networks, NodeId};
+use cfgserver_model::{HostPort, Networks};
 use cfgserver_node::{ReadPolicy, RunScripts};
 use cfgserver_raft::peers::RoundTrip;
 use clap::{Arg, Args, Command, FromArgMatches, ValueEnum, ValueHint};
+
+use crate::Peers;
 
 const ENVIRONMENT_PREFIX: &str = "CFGSERVER_";
 const HOUR_MS: u64 = 3_600_000;
@@ -69,9 +70,10 @@ layer! {
         /// Maximum total size of --lost-writes-dir; the oldest files are deleted first [default: 1073741824]
         #[arg(long, value_name = "BYTES")]
         pub lost_writes_bytes: Option<BoundedInt<4_096, { 1 << 50 }>>,
-        /// Bootstrap a cluster from these nodes (up to 15, including this one). Use the same value on every node. Ignored if
-        /// the node already has data [default: a single-node cluster]
-        #[arg(long, value_name = "ID=HOST[:PORT],...")]
+        /// Bootstrap a cluster from these nodes (up to 15, including this one). Use the same value on every node. Without
+        /// IDs, they are numbered from 1, and a node finds itself by its address or host name. Ignored if the node already has
+        /// data [default: a single-node cluster]
+        #[arg(long, value_name = "[ID=]HOST[:PORT],...")]
         pub peers: Option<Peers>,
         /// Start without data and wait to be added to the given node's cluster; cannot be used with --peers
         #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
@@ -87,6 +89,10 @@ layer! {
         /// File containing the previous secret, which is also accepted during secret rotation [default: none]
         #[arg(long, value_name = "FILE")]
         pub previous_cluster_secret_file: Option<PathBuf>,
+        /// File containing the first password of the default user, or the password in CFGSERVER_INITIAL_PASSWORD. Ignored once
+        /// the cluster has a user or password [default: none]
+        #[arg(long, value_name = "FILE")]
+        pub initial_password_file: Option<PathBuf>,
         /// Address to listen on for TLS connections only. Without --listen, the node listens only here [default: none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub tls_listen: Option<SocketAddr>,
@@ -275,55 +281,6 @@ impl<const MIN: u64, const MAX: u64> FromStr for BoundedInt<MIN, MAX> {
     }
 }
 
-/// The nodes that bootstrap a cluster, parsed from `1=host:port,2=host:port`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peers(pub BTreeMap<NodeId, HostPort>);
-
-impl Peers {
-    /// Maximum number of bootstrap nodes. More than five are rarely useful, so a longer list is
-    /// probably a mistake.
-    const COUNT_MAX: usize = 15;
-}
-
-impl FromStr for Peers {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let mut peers = BTreeMap::new();
-        for entry in text.split(',').map(str::trim) {
-            let (id, address) = entry
-                .split_once('=')
-                .ok_or_else(|| format!("'{entry}' is not ID=HOST:PORT"))?;
-            let id: NodeId = id
-                .parse()
-                .ok()
-                .filter(|id| *id > 0)
-                .ok_or_else(|| format!("'{id}' is not a node id of 1 or more"))?;
-            let address = HostPort::parse_node(address).map_err(|fault| fault.to_string())?;
-            if let Some((other, _)) = peers.iter().find(|(_, known)| **known == address) {
-                return Err(format!("nodes {other} and {id} have the same address {address}"));
-            }
-            if peers.insert(id, address).is_some() {
-                return Err(format!("node id {id} is given twice"));
-            }
-        }
-        if peers.len() > Self::COUNT_MAX {
-            return Err(format!("more than {} nodes", Self::COUNT_MAX));
-        }
-        Ok(Self(peers))
-    }
-}
-
-impl fmt::Display for Peers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (id, address)) in self.0.iter().enumerate() {
-            let comma = if index == 0 { "" } else { "," };
-            write!(f, "{comma}{id}={address}")?;
-        }
-        Ok(())
-    }
-}
-
 /// `yes` or `no`, as in a redis.conf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum YesNo {
@@ -444,9 +401,9 @@ mod values_tests {
     #[test]
     fn malformed_peers_are_refused_with_the_reason() {
         for (text, fault) in [
-            ("", "'' is not ID=HOST:PORT"),
+            ("", "'' is not HOST:PORT"),
             ("1=a:1,", "'' is not ID=HOST:PORT"),
-            ("a:1", "'a:1' is not ID=HOST:PORT"),
+            ("a:1,2=b:1", "'a:1' is not ID=HOST:PORT"),
             ("0=a:1", "'0' is not a node id of 1 or more"),
             ("-1=a:1", "'-1' is not a node id of 1 or more"),
             ("1=a:", "'a:' is not HOST:PORT"),

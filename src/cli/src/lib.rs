@@ -18,9 +18,11 @@ mod keeper;
 mod layer;
 mod manual;
 mod nodes;
+mod peers;
 mod reset_password;
 mod run;
 mod serve;
+mod supervisor;
 mod tls;
 mod to_toml;
 pub mod tools;
@@ -35,7 +37,8 @@ use cfgserver_node::ServeConfig;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 pub use error::UsageError;
-pub use layer::{BoundedInt, Layer, Peers, YesNo};
+pub use layer::{BoundedInt, Layer, YesNo};
+pub use peers::Peers;
 pub use run::run;
 
 use crate::nodes::{MutationArgs, QueryArgs};
@@ -88,6 +91,9 @@ enum CliSubcommand {
     /// Validate the `serve` configuration and print it, including defaults
     #[command(after_help = AFTER_HELP)]
     CheckConfig(Box<Layer>),
+    /// Run a Redis or Valkey instance in the role that the nodes give it, in a container or a service
+    #[command(after_help = supervisor::HELP)]
+    Run(Box<supervisor::RunArgs>),
     /// Keep a proxy's configuration file up to date, for proxies without Sentinel support
     #[command(after_help = agent::HELP)]
     Agent(Box<agent::AgentArgs>),
@@ -228,6 +234,7 @@ pub fn read(
     match line.verb {
         CliSubcommand::Serve(flags) => Ok(Invocation::Serve(file::load(*flags, environment)?.into())),
         CliSubcommand::CheckConfig(flags) => Ok(Invocation::Check(file::load(*flags, environment)?.into())),
+        CliSubcommand::Run(line) => supervisor::read(*line, environment),
         CliSubcommand::Agent(line) => agent::read(*line, environment),
         CliSubcommand::Keeper(line) => keeper::read(*line, environment),
         CliSubcommand::Import(line) => import::read_import(*line, environment),

@@ -16,7 +16,13 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
     let (server, client) = (tls.files.server.as_ref(), tls.files.client.as_ref());
     let (peers, join) = match &config.bootstrap {
         BootstrapMode::SingleNode => (None, None),
-        BootstrapMode::Peers(peers) => (Some(Peers(peers.clone())), None),
+        BootstrapMode::Peers(peers) => (
+            Some(Peers {
+                addresses: peers.clone(),
+                has_ids: true,
+            }),
+            None,
+        ),
         BootstrapMode::Join(seed) => (None, Some(seed)),
     };
     let of_new_cluster = config.protected == ProtectedMode::IfBootstrapped;
@@ -47,6 +53,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
             "previous-cluster-secret-file",
             config.previous_cluster_secret_file.as_ref().map(path),
         ),
+        ("initial-password-file", config.initial_password_file.as_ref().map(path)),
         ("log-level", Some(keyword(&config.log_level))),
         ("log-format", Some(keyword(&config.log_format))),
         ("strict-sentinel", Some(yes_no(config.strict_sentinel))),

@@ -38,7 +38,11 @@ impl HostPort {
     /// Parses a node address as typed by a user. The port is optional; without one, an IPv6 address
     /// needs no brackets.
     pub fn parse_node(text: &str) -> Result<Self, HostPortError> {
-        let port = Self::DEFAULT_NODE_PORT;
+        Self::parse_with_default_port(text, Self::DEFAULT_NODE_PORT)
+    }
+
+    /// Parses an address as typed by a user, with `port` unless it has its own.
+    pub fn parse_with_default_port(text: &str, port: u16) -> Result<Self, HostPortError> {
         if let Ok(ip) = text.parse::<Ipv6Addr>() {
             return format!("[{ip}]:{port}").parse();
         }

@@ -46,6 +46,9 @@ pub struct ServeConfig {
     pub previous_cluster_secret_file: Option<PathBuf>,
     /// The previous cluster secret, still accepted during rotation.
     pub previous_secret: Option<Secret>,
+    pub initial_password_file: Option<PathBuf>,
+    /// The password that the default user gets if the cluster has no users.
+    pub initial_password: Option<Secret>,
     pub log_level: LogLevel,
     pub log_format: LogFormat,
     /// Whether every subscriber gets all events that Sentinel would send, instead of events

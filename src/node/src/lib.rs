@@ -16,6 +16,7 @@ pub mod board;
 mod config;
 mod directory_file;
 pub mod events;
+mod initial_password;
 pub mod leader;
 mod lost_writes;
 #[cfg(feature = "rocksdb")]

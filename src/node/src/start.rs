@@ -25,7 +25,7 @@ use super::config::{BootstrapMode, RunScripts, ServeConfig};
 use super::ports::{Port, Ports};
 use super::status::StatusUpdater;
 use super::wiring::{HubPublisher, RaftVoteTransport};
-use super::{protection, proxies, witness};
+use super::{initial_password, protection, proxies, witness};
 use crate::board::Board;
 use crate::events::EventHub;
 use crate::leader::{LeaderParts, LeaderService, RedisLinks, SystemResolver};
@@ -126,7 +126,13 @@ impl Node {
             write_ms: config.limits.write_timeout.as_millis() as u64,
             ..NodeStatus::default()
         };
-        board.set_status(handle.status(&base));
+        let status = handle.status(&base);
+        let ready = status.ready && config.initial_password.is_none();
+        board.set_status(NodeStatus { ready, ..status });
+        if let Some(password) = config.initial_password.clone() {
+            let setting = initial_password::set(password, board.clone(), handle.clone());
+            tasks.spawn("initial password", until(tasks.stopping(), setting));
+        }
 
         let lender = Arc::new(ConnectionLender::default());
         let leader_api = LeaderService::start(LeaderParts {
@@ -169,6 +175,7 @@ impl Node {
                 probe,
                 base,
                 policy: config.read_policy,
+                needs_password: config.initial_password.is_some(),
                 tls: tls.clone(),
                 clock,
                 tasks: tasks.clone(),

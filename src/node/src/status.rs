@@ -30,6 +30,8 @@ pub(super) struct StatusUpdater {
     /// The fields that do not change while the node runs.
     pub(super) base: NodeStatus,
     pub(super) policy: ReadPolicy,
+    /// Whether the node is not ready while the cluster has no users.
+    pub(super) needs_password: bool,
     pub(super) tls: Tls,
     pub(super) clock: Clock,
     pub(super) tasks: Tasks,
@@ -46,13 +48,15 @@ impl StatusUpdater {
             // A starting node has no contact yet: the time counts from when it has caught up.
             let since = before.out_of_contact.filter(|_| before.ready);
             self.handle.set_problems(*lock(&self.board.complaints));
+            let raft = self.handle.status(&self.base);
             let status = NodeStatus {
+                ready: raft.ready && !(self.needs_password && self.board.state().users().is_empty()),
                 stalled_since: self.probe.stalled_since(),
                 probe_latency: self.probe.latency(),
                 certificates: self.tls.expiry(),
                 cut_off,
                 out_of_contact: refuses.then(|| since.unwrap_or_else(|| self.clock.now())),
-                ..self.handle.status(&self.base)
+                ..raft
             };
             self.board.set_status(status);
             // Published after the board is updated, so that subscribers see the new state.

@@ -322,6 +322,12 @@ impl Link {
         }
     }
 
+    /// Waits for the next message of a subscription.
+    pub async fn next_message(&mut self) -> Result<RedisReply, LinkError> {
+        self.pending = self.pending.max(1);
+        self.next_reply().await
+    }
+
     /// Sends the `preparing` requests (at least one), ignoring their replies, and then `PSYNC
     /// replid first`. Returns the reply line, the connection, and any bytes received after that
     /// line.

@@ -328,6 +328,8 @@ impl Machine {
             secret: Some(Secret::new(b"simulated")),
             previous_cluster_secret_file: None,
             previous_secret: None,
+            initial_password_file: None,
+            initial_password: None,
             log_level: LogLevel::Info,
             log_format: LogFormat::Text,
             strict_sentinel: false,

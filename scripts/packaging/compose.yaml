@@ -1,0 +1,63 @@
+# Three cfgserver nodes, and a group of three Redis instances that is named "main". See docs/start/containers.md.
+#
+#   printf '%s=%s\n' REDIS_PASSWORD "$(openssl rand -hex 16)" NODE_PASSWORD "$(openssl rand -hex 16)" \
+#     CLUSTER_SECRET "$(openssl rand -hex 32)" > .env
+#   docker compose up --detach
+#
+# Other containers connect to redis:6379, or as Sentinel clients to node-1, node-2 and node-3. The host connects to 127.0.0.1:6379.
+name: cfgserver
+
+x-node: &node
+  image: ${CFGSERVER_IMAGE:-cfgserver}
+  restart: unless-stopped
+  # The secret must be in a file that other users cannot read.
+  entrypoint: [tini, --, sh, -c, 'umask 077 && printf %s "$$CLUSTER_SECRET" > /tmp/cluster.secret && exec cfgserver serve']
+  environment:
+    CLUSTER_SECRET: ${CLUSTER_SECRET:?set it in .env}
+    CFGSERVER_CLUSTER_SECRET_FILE: /tmp/cluster.secret
+    CFGSERVER_PEERS: node-1,node-2,node-3
+    CFGSERVER_INITIAL_PASSWORD: ${NODE_PASSWORD:?set it in .env}
+    # For "docker compose exec node-1 cfgserver status".
+    CFGSERVER_NODES_PASSWORD: ${NODE_PASSWORD}
+
+x-redis: &redis
+  # Must have glibc 2.36 or later: a Debian image, not Alpine.
+  image: ${REDIS_IMAGE:-redis:7.4-bookworm}
+  user: "999:999"
+  restart: unless-stopped
+  stop_grace_period: 30s
+  # The nodes are stopped after Redis, so that a primary can still hand over.
+  depends_on:
+    install: {condition: service_completed_successfully}
+    node-1: {condition: service_started}
+    node-2: {condition: service_started}
+    node-3: {condition: service_started}
+  entrypoint:
+    - sh
+    - -c
+    - >-
+      exec /opt/cfgserver/cfgserver run main --name "$$(hostname)" --first redis-1 --members redis-1,redis-2,redis-3
+      --set down-after-milliseconds=5000 --primary-listen :6379
+      -- ${REDIS_COMMAND:-redis-server} --port 6380 --dir /data --appendonly yes
+  environment:
+    CFGSERVER_NODES: node-1,node-2,node-3
+    CFGSERVER_NODES_PASSWORD: ${NODE_PASSWORD}
+    CFGSERVER_RUN_AUTH_PASS: ${REDIS_PASSWORD:?set it in .env}
+  networks:
+    default: {aliases: [redis]}
+
+services:
+  # Copies the program for the Redis containers. The rename lets it replace one that is running.
+  install:
+    image: ${CFGSERVER_IMAGE:-cfgserver}
+    user: root
+    entrypoint: [sh, -c, "cp /usr/bin/cfgserver /opt/cfgserver/new && mv /opt/cfgserver/new /opt/cfgserver/cfgserver"]
+    volumes: ["program:/opt/cfgserver"]
+  node-1: {<<: *node, hostname: node-1, volumes: ["node-1:/var/lib/cfgserver"]}
+  node-2: {<<: *node, hostname: node-2, volumes: ["node-2:/var/lib/cfgserver"]}
+  node-3: {<<: *node, hostname: node-3, volumes: ["node-3:/var/lib/cfgserver"]}
+  redis-1: {<<: *redis, hostname: redis-1, volumes: ["program:/opt/cfgserver:ro", "redis-1:/data"], ports: ["127.0.0.1:6379:6379"]}
+  redis-2: {<<: *redis, hostname: redis-2, volumes: ["program:/opt/cfgserver:ro", "redis-2:/data"]}
+  redis-3: {<<: *redis, hostname: redis-3, volumes: ["program:/opt/cfgserver:ro", "redis-3:/data"]}
+
+volumes: {program: {}, node-1: {}, node-2: {}, node-3: {}, redis-1: {}, redis-2: {}, redis-3: {}}

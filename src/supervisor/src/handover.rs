@@ -1,0 +1,115 @@
+//! Prepares Redis for SIGTERM, so that stopping it loses no write.
+
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_model::{DurationMs, Instant};
+use tracing::{info, warn};
+
+use crate::group::Identity;
+use crate::instance::{Instance, InstanceInfo};
+use crate::nodes::Nodes;
+use crate::redis_config::RedisCommand;
+use crate::{LOG, RunConfig, sleep_ms};
+
+const RETRY_MS: DurationMs = 100;
+/// How long a replica keeps running. Load balancers stop sending it new clients meanwhile, and if the
+/// whole group is stopping, it receives the primary's last writes.
+const LINGER_MS: DurationMs = 3_000;
+
+/// Returns when Redis may be stopped, or after half of the grace period, which leaves it time to save.
+pub(crate) async fn prepare_to_stop(config: &RunConfig, clock: Clock) {
+    let mut own = Instance::own(config);
+    // Keeps this instance from being promoted, by a primary that is stopping too.
+    if let Err(error) = own.call(&["CONFIG", "SET", "replica-priority", "0"]).await {
+        warn!(target: LOG, %error, "cannot set replica-priority to 0");
+    }
+    let mut obstacle = None;
+    let limit = Duration::from_millis(config.grace_ms / 2);
+    _ = tokio::time::timeout(limit, step_down(config, &mut own, clock, &mut obstacle)).await;
+    if let Some(reason) = obstacle {
+        warn!(target: LOG, reason, "stopping the primary without a switchover");
+    }
+}
+
+/// Requests switchovers until this instance has been a replica for a while, or no replica is staying.
+/// `obstacle` is the reason why it is still the primary.
+async fn step_down(config: &RunConfig, own: &mut Instance<'_>, clock: Clock, obstacle: &mut Option<String>) {
+    let mut nodes = Nodes::new(config);
+    let mut replica_since: Option<Instant> = None;
+    loop {
+        let info = own.info().await.ok();
+        let progress = match info {
+            Some(InstanceInfo { is_primary: false, .. }) => Ok(Progress::Replica),
+            info => request_switchover(config, &mut nodes, info).await,
+        };
+        match progress.unwrap_or_else(|fault| Progress::Pending(format!("{fault:#}"))) {
+            Progress::Replica => {
+                if obstacle.take().is_some() {
+                    info!(target: LOG, "handed over to a replica");
+                }
+                if clock.now().since(*replica_since.get_or_insert(clock.now())) >= LINGER_MS {
+                    return;
+                }
+            }
+            Progress::Pending(reason) => (*obstacle, replica_since) = (Some(reason), None),
+            Progress::Impossible(reason) => return *obstacle = Some(reason.to_owned()),
+        }
+        sleep_ms(RETRY_MS).await;
+    }
+}
+
+enum Progress {
+    Replica,
+    Pending(String),
+    Impossible(&'static str),
+}
+
+/// `own` is `None` if Redis does not respond to this process. It may still serve clients.
+async fn request_switchover(
+    config: &RunConfig,
+    nodes: &mut Nodes<'_>,
+    own: Option<InstanceInfo>,
+) -> anyhow::Result<Progress> {
+    let Some(group) = nodes.group().await? else {
+        return Ok(Progress::Impossible("the nodes do not have the group"));
+    };
+    if own.is_none() && !Identity::resolve(&config.name).await?.is(&group.primary) {
+        return Ok(Progress::Replica);
+    }
+    if group.is_promoting || own.is_some_and(|own| own.run_id != group.primary.run_id) {
+        return Ok(Progress::Pending("the nodes have not settled on a primary".to_owned()));
+    }
+    let mut has_successor = false;
+    for replica in group.replicas.iter().filter(|replica| replica.is_connected) {
+        let info = Instance::at(config, replica.place()).info().await;
+        has_successor |= info.map_or(replica.is_up(), |info| info.priority != Some(0));
+    }
+    if !has_successor {
+        return Ok(Progress::Impossible("no replica is staying"));
+    }
+    let reply = nodes.fail_over(&["COORDINATED"]).await?;
+    Ok(Progress::Pending(
+        reply
+            .err()
+            .unwrap_or_else(|| "the switchover has not finished".to_owned()),
+    ))
+}
+
+/// The nodes rewrite `redis.conf` when they change a role. A priority of 0 must not stay there.
+pub(crate) async fn restore_saved_priority(config: &RunConfig) {
+    let mut own = Instance::own(config);
+    let original = config.redis.get("replica-priority").unwrap_or("100");
+    let saved = RedisCommand::read(config.redis.words.clone());
+    if original == "0" || saved.is_ok_and(|saved| saved.get("replica-priority") != Some("0")) {
+        return;
+    }
+    for words in [
+        &["CONFIG", "SET", "replica-priority", original][..],
+        &["CONFIG", "REWRITE"],
+    ] {
+        if let Err(error) = own.call(words).await {
+            return warn!(target: LOG, %error, "cannot restore replica-priority in the configuration file");
+        }
+    }
+}

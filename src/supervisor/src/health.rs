@@ -1,0 +1,93 @@
+//! The readiness of the instance, in the log and over HTTP: `/ready` and `/live`.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_io::lock;
+use cfgserver_io::net::{Listener, Stream};
+use cfgserver_io::tasks::Tasks;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tracing::info;
+
+use crate::{LOG, sleep_ms};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_BYTES_MAX: usize = 8 << 10;
+/// Further connections wait in the listen queue.
+const CONNECTIONS_MAX: usize = 64;
+
+#[derive(Default)]
+struct Readiness {
+    /// `Err` has the reason why the instance is not ready; `None` before the first check.
+    state: Option<Result<(), String>>,
+    is_stopping: bool,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Health(Arc<Mutex<Readiness>>);
+
+impl Health {
+    /// Records the readiness, and logs it if it has changed.
+    pub(crate) fn set(&self, state: Result<(), String>) {
+        let mut readiness = lock(&self.0);
+        if readiness.is_stopping || readiness.state.as_ref() == Some(&state) {
+            return;
+        }
+        match &state {
+            Ok(()) => info!(target: LOG, "ready"),
+            Err(reason) => info!(target: LOG, "not ready: {reason}"),
+        }
+        readiness.state = Some(state);
+    }
+
+    pub(crate) fn set_stopping(&self) {
+        *lock(&self.0) = Readiness {
+            state: Some(Err("stopping".to_owned())),
+            is_stopping: true,
+        };
+    }
+
+    pub(crate) async fn serve(self, listener: Listener, tasks: Tasks) {
+        let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(slot) = slots.clone().acquire_owned().await {
+            let Ok((client, _)) = listener.accept().await else {
+                sleep_ms(100).await;
+                continue;
+            };
+            let health = self.clone();
+            tasks.spawn("probe", async move {
+                _ = tokio::time::timeout(REQUEST_TIMEOUT, health.answer(client)).await;
+                drop(slot);
+            });
+        }
+    }
+
+    async fn answer(&self, mut client: Stream) -> anyhow::Result<()> {
+        let mut input = Vec::new();
+        let path = loop {
+            let is_open = client.read_buf(&mut input).await? > 0;
+            anyhow::ensure!(is_open && input.len() <= REQUEST_BYTES_MAX, "incomplete request");
+            let mut headers = [httparse::EMPTY_HEADER; 64];
+            let mut request = httparse::Request::new(&mut headers);
+            if request.parse(&input)?.is_complete() {
+                break request
+                    .path
+                    .and_then(|path| path.split('?').next())
+                    .unwrap_or_default()
+                    .to_owned();
+            }
+        };
+        let state = lock(&self.0).state.clone().unwrap_or(Err("starting".to_owned()));
+        let (status, body) = match (path.as_str(), state) {
+            ("/live", _) => ("200 OK", "live".to_owned()),
+            ("/ready", Ok(())) => ("200 OK", "ready".to_owned()),
+            ("/ready", Err(reason)) => ("503 Service Unavailable", reason),
+            _ => ("404 Not Found", "the paths are /ready and /live".to_owned()),
+        };
+        let length = body.len() + 1;
+        let head =
+            format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close");
+        Ok(client.write_all(format!("{head}\r\n\r\n{body}\n").as_bytes()).await?)
+    }
+}

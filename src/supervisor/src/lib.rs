@@ -1,0 +1,118 @@
+//! `cfgserver run`: the parent of one stock Redis or Valkey process, in a container or a service.
+//!
+//! ```text
+//! startup    asks the nodes for the role, before Redis listens
+//! process    starts Redis, and passes on signals and the exit code
+//! monitor    tracks the group --> forward: TCP to the primary
+//!                             --> health:  /ready and /live
+//! handover   at SIGTERM, moves the primary away first
+//! ```
+//!
+//! It only asks: the leader makes every decision about roles. This crate keeps no state of its own.
+
+mod forward;
+mod group;
+mod handover;
+mod health;
+mod instance;
+mod monitor;
+mod nodes;
+mod password;
+mod process;
+mod redis_config;
+mod startup;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Context;
+use cfgserver_client::login::ClusterClient;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::net;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::tls::TlsClient;
+use cfgserver_model::{DurationMs, GroupName, HostPort};
+pub use password::Password;
+pub use redis_config::RedisCommand;
+use tokio::sync::watch;
+use tracing::info;
+
+use crate::health::Health;
+use crate::process::{RedisProcess, Signals};
+
+/// The target of this crate's log lines.
+const LOG: &str = "cfgserver::run";
+
+/// The validated options of `cfgserver run`.
+#[derive(Debug)]
+pub struct RunConfig {
+    pub group: GroupName,
+    pub nodes: ClusterClient,
+    pub node_password: Password,
+    /// The address at which nodes and other instances reach this instance.
+    pub name: HostPort,
+    /// The instance that creates the group if the nodes do not have it.
+    pub first: Option<HostPort>,
+    /// Where other instances of the group may be running although the nodes do not have the group.
+    pub members: Vec<HostPort>,
+    /// Group settings, as for `SENTINEL SET`.
+    pub settings: Vec<(String, String)>,
+    pub announces_hostnames: bool,
+    /// How long the name of a dead replica must be missing from DNS before it is forgotten.
+    pub forget_after_ms: Option<DurationMs>,
+    /// Credentials for the instances of the group. An empty user is the default one.
+    pub user: String,
+    pub password: Password,
+    /// TLS for the instances of the group.
+    pub tls: Option<TlsClient>,
+    pub primary_listen: Option<SocketAddr>,
+    pub connections_max: usize,
+    pub http_listen: Option<SocketAddr>,
+    /// Time between SIGTERM and SIGKILL.
+    pub grace_ms: DurationMs,
+    pub redis: RedisCommand,
+}
+
+/// Runs Redis until it exits, and returns its exit code.
+pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
+    let (clock, tasks, health) = (Clock::start(), Tasks::default(), Health::default());
+    let mut signals = Signals::new()?;
+    let (primary, forwarded) = watch::channel(None);
+    let listen = |address| net::listen(address).with_context(|| format!("cannot listen on {address}"));
+    if let Some(listener) = config.http_listen.map(listen).transpose()? {
+        tasks.spawn("health", health.clone().serve(listener, tasks.clone()));
+    }
+    if let Some(listener) = config.primary_listen.map(listen).transpose()? {
+        let forwarding = forward::serve(listener, forwarded, config.connections_max, tasks.clone());
+        tasks.spawn("forward", forwarding);
+    }
+    let role = tokio::select! {
+        () = signals.stop() => return Ok(0),
+        role = startup::find_role(config, &health, clock) => role,
+    };
+    let mut redis = RedisProcess::start(config, &role, clock).await?;
+    let stopping = async {
+        signals.forward_until_stop(redis.pid).await;
+        info!(target: LOG, "stopping");
+        health.set_stopping();
+        tokio::select! {
+            () = handover::prepare_to_stop(config, clock) => {}
+            () = signals.forward_until_stop(redis.pid) => {}
+        }
+        handover::restore_saved_priority(config).await;
+        loop {
+            process::terminate(redis.pid);
+            signals.forward_until_stop(redis.pid).await;
+        }
+    };
+    let status = tokio::select! {
+        status = redis.child.wait() => status?,
+        never = stopping => never,
+        never = monitor::track_group(config, &primary, &health, clock) => match never {},
+    };
+    Ok(redis.exit_code(status))
+}
+
+async fn sleep_ms(ms: DurationMs) {
+    tokio::time::sleep(Duration::from_millis(ms)).await;
+}

@@ -1,0 +1,241 @@
+//! Requests to the nodes about the group. Only a node that is in contact with the leader is believed.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use cfgserver_client::ask::{NodeClient, NodeResult, request};
+use cfgserver_client::login::error_text;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::replies::Info;
+use cfgserver_model::HostPort;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
+use tokio::sync::Notify;
+
+use crate::group::Group;
+use crate::{RunConfig, sleep_ms};
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than a node waits for the leader.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(7);
+/// A node whose last contact with the leader is older may have missed a failover.
+const CONTACT_MS_MAX: u64 = 1_000;
+const RESUBSCRIBE_MS: u64 = 250;
+
+pub(crate) struct Nodes<'a> {
+    config: &'a RunConfig,
+    connection: Option<NodeClient>,
+    /// The number of connection attempts, which selects the next address.
+    attempts: usize,
+    /// The leader that the last node named, to be tried next.
+    redirect: Option<HostPort>,
+    /// A leader whose advertised address did not work from here.
+    unreachable: Option<HostPort>,
+    /// The number of nodes in the cluster, as last reported.
+    count: u64,
+}
+
+impl<'a> Nodes<'a> {
+    pub(crate) fn new(config: &'a RunConfig) -> Self {
+        Self {
+            config,
+            connection: None,
+            attempts: 0,
+            redirect: None,
+            unreachable: None,
+            count: 1,
+        }
+    }
+
+    /// Takes the open connection, or connects to the next node. The caller puts it back unless it fails.
+    async fn connect(&mut self) -> anyhow::Result<NodeClient> {
+        if let Some(open) = self.connection.take() {
+            return Ok(open);
+        }
+        let leader = self.redirect.take();
+        let mut node = match &leader {
+            Some(leader) => self
+                .dial(leader)
+                .await
+                .inspect_err(|_| self.unreachable = Some(leader.clone()))?,
+            None => {
+                let addresses = &self.config.nodes.addresses;
+                self.attempts += 1;
+                self.dial(&addresses[self.attempts % addresses.len()]).await?
+            }
+        };
+        let operator = Operator {
+            name: format!("run@{}", self.config.name),
+            reason: String::new(),
+        };
+        operator.identify(&mut node.link, QUERY_TIMEOUT).await;
+        Ok(node)
+    }
+
+    async fn dial(&self, place: &HostPort) -> anyhow::Result<NodeClient> {
+        let mut nodes = self.config.nodes.clone();
+        let mut passwords = self.config.node_password.candidates();
+        // Each round over the addresses tries another password.
+        let round = self.attempts / nodes.addresses.len();
+        nodes.login.password = passwords.swap_remove(round % passwords.len());
+        let node = tokio::time::timeout(QUERY_TIMEOUT, NodeClient::connect_to(&nodes, place)).await;
+        node.unwrap_or_else(|_| Err(anyhow!("timed out")))
+            .with_context(|| place.to_string())
+    }
+
+    /// Returns the group from the first node that can tell; `None` if the cluster does not have it.
+    pub(crate) async fn group(&mut self) -> anyhow::Result<Option<Group>> {
+        let mut faults = Vec::new();
+        // One more attempt than addresses, because the open connection may have been closed.
+        for _ in 0..=self.config.nodes.addresses.len() {
+            match self.ask_one().await {
+                Ok(group) => return Ok(group),
+                Err(fault) => faults.push(format!("{fault:#}")),
+            }
+        }
+        faults.sort();
+        faults.dedup();
+        bail!("cannot query the nodes: {}", faults.join("; "))
+    }
+
+    async fn ask_one(&mut self) -> anyhow::Result<Option<Group>> {
+        let mut node = self.connect().await?;
+        let name = self.config.group.as_str();
+        let requests = [
+            request(&["INFO", "raft"]),
+            request(&["SENTINEL", "MASTER", name]),
+            request(&["SENTINEL", "REPLICAS", name]),
+            request(&["CFG", "STATUS", name]),
+        ];
+        let replies = node.query_all(&requests, QUERY_TIMEOUT).await?;
+        let [info, primary, replicas, status] = replies.as_slice() else {
+            bail!("unexpected reply");
+        };
+        let info = Info::parse(info)?;
+        let is_current = info.number("raft_contact_ms").is_some_and(|ms| ms <= CONTACT_MS_MAX);
+        ensure!(
+            is_current && info.number("raft_ready") == Some(1),
+            "the node has no leader"
+        );
+        self.count = info.number("raft_nodes").unwrap_or(1);
+        let group = match error_text(primary) {
+            Some(refusal) if ErrorReplyKind::of(refusal) == ErrorReplyKind::NoSuchGroup => None,
+            Some(refusal) => bail!("{refusal}"),
+            None => Some(Group::read(primary, replicas, status)?),
+        };
+        // Only the leader probes replicas closely enough to tell whether they could be promoted.
+        let leader = info.get("raft_leader_address").and_then(|address| address.parse().ok());
+        self.redirect = leader
+            .filter(|leader| info.get("raft_role") != Some("leader") && Some(leader) != self.unreachable.as_ref());
+        self.connection = self.redirect.is_none().then_some(node);
+        Ok(group)
+    }
+
+    async fn change(&mut self, words: &[&str]) -> anyhow::Result<NodeResult<Reply>> {
+        let mut node = self.connect().await?;
+        let reply = node.query(words, CHANGE_TIMEOUT).await?;
+        self.connection = Some(node);
+        Ok(reply)
+    }
+
+    async fn require(&mut self, words: &[&str]) -> anyhow::Result<()> {
+        self.change(words).await?.map(drop).map_err(|refusal| anyhow!(refusal))
+    }
+
+    /// Requests a failover, and returns the node's reply.
+    pub(crate) async fn fail_over(&mut self, options: &[&str]) -> anyhow::Result<NodeResult<Reply>> {
+        let config = self.config;
+        let words = ["SENTINEL", "FAILOVER", config.group.as_str()];
+        self.change(&[&words, options].concat()).await
+    }
+
+    /// Makes the nodes forget the group's unreachable replicas.
+    pub(crate) async fn forget_dead_replicas(&mut self) -> anyhow::Result<()> {
+        let pattern: String = self
+            .config
+            .group
+            .as_str()
+            .chars()
+            .flat_map(|letter| ['\\', letter])
+            .collect();
+        self.require(&["SENTINEL", "RESET", &pattern]).await
+    }
+
+    /// Enables host names in the cluster if this instance needs them.
+    pub(crate) async fn enable_host_names(&mut self) -> anyhow::Result<()> {
+        let needed = [
+            ("resolve-hostnames", self.config.name.ip().is_none()),
+            ("announce-hostnames", self.config.announces_hostnames),
+        ];
+        for (setting, _) in needed.into_iter().filter(|(_, is_needed)| *is_needed) {
+            let current = self.change(&["SENTINEL", "CONFIG", "GET", setting]).await?.ok();
+            if current.as_ref().and_then(|reply| reply.value(setting)?.as_text()) != Some("yes") {
+                self.require(&["SENTINEL", "CONFIG", "SET", setting, "yes"]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the settings of `--set` to the existing group.
+    pub(crate) async fn apply_settings(&mut self) -> anyhow::Result<()> {
+        let config = self.config;
+        if config.settings.is_empty() {
+            return Ok(());
+        }
+        let mut words = vec!["SENTINEL", "SET", config.group.as_str()];
+        words.extend(config.settings.iter().flat_map(|(name, value)| [name.as_str(), value]));
+        self.require(&words).await.context("cannot apply --set")
+    }
+
+    /// Creates the group with this instance as its primary.
+    pub(crate) async fn create_group(&mut self) -> anyhow::Result<()> {
+        self.enable_host_names().await?;
+        let config = self.config;
+        let (port, quorum) = (config.name.port.to_string(), (self.count / 2 + 1).to_string());
+        let password = config.password.candidates().pop().flatten();
+        let password = password
+            .as_ref()
+            .map(|password| String::from_utf8_lossy(password.bytes()));
+        let mut words = vec![
+            "CFG",
+            "MONITOR",
+            config.group.as_str(),
+            &config.name.host,
+            &port,
+            &quorum,
+        ];
+        words.extend(password.iter().flat_map(|password| ["auth-pass", password]));
+        if !config.user.is_empty() {
+            words.extend(["auth-user", &config.user]);
+        }
+        if config.tls.is_some() {
+            words.extend(["tls", "yes"]);
+        }
+        words.extend(config.settings.iter().flat_map(|(name, value)| [name.as_str(), value]));
+        self.require(&words).await.context("cannot create the group")
+    }
+
+    /// Notifies `changed` at every switch of the group. Polling makes up for missed events.
+    pub(crate) async fn watch_switches(mut self, changed: &Notify) -> Infallible {
+        loop {
+            // Polling reports why nodes cannot be reached.
+            _ = self.listen(changed).await;
+            sleep_ms(RESUBSCRIBE_MS).await;
+        }
+    }
+
+    async fn listen(&mut self, changed: &Notify) -> anyhow::Result<Infallible> {
+        let mut node = self.connect().await?;
+        node.query_all(&[request(&["SUBSCRIBE", "+switch-master"])], QUERY_TIMEOUT)
+            .await?;
+        loop {
+            if let Reply::Array(message) = node.link.next_message().await?
+                && let Some(payload) = message.last().and_then(Reply::as_text)
+                && payload.split(' ').next() == Some(self.config.group.as_str())
+            {
+                changed.notify_one();
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The Redis process: its arguments, its signals and its exit code.
+
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
+
+use anyhow::Context;
+use cfgserver_io::clock::Clock;
+use cfgserver_model::{DurationMs, Instant};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{self, SignalKind, signal};
+use tracing::{info, warn};
+
+use crate::startup::Role;
+use crate::{LOG, RunConfig};
+
+/// A failure within this time is reported as a failure to start.
+const STARTING_MS: DurationMs = 2_000;
+
+pub(crate) struct RedisProcess {
+    pub(crate) child: Child,
+    pub(crate) pid: Pid,
+    clock: Clock,
+    started: Instant,
+}
+
+impl RedisProcess {
+    pub(crate) async fn start(config: &RunConfig, role: &Role, clock: Clock) -> anyhow::Result<Self> {
+        let redis = &config.redis;
+        if redis.has_static_role {
+            warn!(target: LOG, "ignoring replicaof in the configuration file: the nodes decide the role");
+        }
+        let (mut words, mut input) = (redis.words.clone(), String::new());
+        match role {
+            Role::Detached => {
+                info!(target: LOG, "starting Redis as a replica that waits for its primary");
+                words.extend(["--replicaof", "0.0.0.0", "0"].map(str::to_owned));
+            }
+            Role::ReplicaOf(primary) => {
+                info!(target: LOG, %primary, "starting Redis as a replica");
+                words.extend([
+                    "--replicaof".to_owned(),
+                    primary.ip.to_string(),
+                    primary.port.to_string(),
+                ]);
+            }
+            Role::Primary => {
+                info!(target: LOG, "starting Redis as the primary");
+                // A later `replicaof no one` does not undo the file's: Redis would replicate from localhost.
+                if let Some(file) = redis.file.filter(|_| redis.get("replicaof").is_some()) {
+                    words.remove(file);
+                    input.push_str(&redis.file_without_role);
+                }
+            }
+        }
+        let (host, port) = (&config.name.host, config.name.port.to_string());
+        let own = [
+            "--daemonize",
+            "no",
+            "--replica-announce-ip",
+            host,
+            "--replica-announce-port",
+            &port,
+        ];
+        words.extend(own.map(str::to_owned));
+        // Passwords go by standard input, because every user can read a command line.
+        input.push_str(&credentials(config));
+        words.extend((!input.is_empty()).then(|| "-".to_owned()));
+
+        let (program, arguments) = words.split_first().context("no command to run")?;
+        let mut command = Command::new(program);
+        // In its own process group, Ctrl-C does not reach Redis before the handover.
+        command.args(arguments).stdin(Stdio::piped()).process_group(0);
+        let mut child = command.spawn().with_context(|| format!("cannot start {program}"))?;
+        let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        if let Some(mut stdin) = child.stdin.take() {
+            // If Redis exits without reading this, its exit code says more than the broken pipe.
+            _ = stdin.write_all(input.as_bytes()).await;
+        }
+        Ok(Self {
+            child,
+            pid: pid.context("the process has no id")?,
+            clock,
+            started: clock.now(),
+        })
+    }
+
+    /// Logs how Redis ended, and returns its exit code as a shell would.
+    pub(crate) fn exit_code(&self, status: ExitStatus) -> u8 {
+        if status.success() {
+            info!(target: LOG, "Redis has exited");
+        } else if self.clock.now().since(self.started) < STARTING_MS {
+            warn!(target: LOG, "Redis failed to start ({status}): see its own output or log file");
+        } else {
+            warn!(target: LOG, "Redis has failed ({status})");
+        }
+        let code = status.code().or(status.signal().map(|signal| 128 + signal));
+        code.and_then(|code| code.try_into().ok()).unwrap_or(1)
+    }
+}
+
+/// Returns the lines of `redis.conf` for the group's credentials, except those that the user has set.
+fn credentials(config: &RunConfig) -> String {
+    let Some(password) = &config.password.initial else {
+        return String::new();
+    };
+    let settings = match config.user.as_str() {
+        "" => [("masterauth", password.bytes()), ("requirepass", password.bytes())],
+        user => [("masterauth", password.bytes()), ("masteruser", user.as_bytes())],
+    };
+    let missing = settings
+        .into_iter()
+        .filter(|(name, _)| config.redis.get(name).is_none());
+    let line = |(name, value): (&str, &[u8])| {
+        let escaped: String = value.iter().map(|byte| format!("\\x{byte:02x}")).collect();
+        format!("{name} \"{escaped}\"\n")
+    };
+    missing.map(line).collect()
+}
+
+pub(crate) fn terminate(pid: Pid) {
+    // It fails only if Redis has exited, which its parent is about to see.
+    _ = kill_process(pid, Signal::TERM);
+}
+
+/// The signals that stop this process, and those that it passes on to Redis.
+pub(crate) struct Signals {
+    stops: [unix::Signal; 2],
+    others: [(unix::Signal, Signal); 4],
+}
+
+impl Signals {
+    pub(crate) fn new() -> io::Result<Self> {
+        let other = |kind: Signal| io::Result::Ok((signal(SignalKind::from_raw(kind.as_raw()))?, kind));
+        Ok(Self {
+            stops: [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?],
+            others: [
+                other(Signal::HUP)?,
+                other(Signal::QUIT)?,
+                other(Signal::USR1)?,
+                other(Signal::USR2)?,
+            ],
+        })
+    }
+
+    /// Waits for SIGTERM or SIGINT. Cancel-safe.
+    pub(crate) async fn stop(&mut self) {
+        self.next_stop(None).await;
+    }
+
+    /// Passes other signals on to `redis` until SIGTERM or SIGINT arrives. Cancel-safe.
+    pub(crate) async fn forward_until_stop(&mut self, redis: Pid) {
+        self.next_stop(Some(redis)).await;
+    }
+
+    async fn next_stop(&mut self, redis: Option<Pid>) {
+        std::future::poll_fn(|context| {
+            for (received, kind) in &mut self.others {
+                while received.poll_recv(context).is_ready() {
+                    _ = redis.map(|pid| kill_process(pid, *kind));
+                }
+            }
+            match self.stops.iter_mut().any(|stop| stop.poll_recv(context).is_ready()) {
+                true => std::task::Poll::Ready(()),
+                false => std::task::Poll::Pending,
+            }
+        })
+        .await;
+    }
+}

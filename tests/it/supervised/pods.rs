@@ -1,0 +1,279 @@
+//! A node, and instances under `cfgserver run` that have names, loopback addresses and volumes like pods.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use cfgserver_test_support::{
+    Client, FAILOVER, Lab, Node, NodeOptions, Process, SOON, Value, has_program, program, wait_for, wait_until,
+    without_settings,
+};
+
+pub(super) const NODE_PASSWORD: &str = "of the nodes";
+const REDIS_PASSWORD: &str = "of \"Redis\" \\ #1";
+/// Several polls of `cfgserver run`, and longer than its `--forget-after`.
+pub(super) const A_WHILE: Duration = Duration::from_secs(3);
+
+struct Pod {
+    ip: Ipv4Addr,
+    process: Option<Process>,
+}
+
+pub(super) struct Pods {
+    pods: Vec<Pod>,
+    pub(super) node: Node,
+    /// Runs cfgserver with the hosts file of the test.
+    program: String,
+    /// The ports of Redis, the forwarder and HTTP, which are the same in all pods.
+    ports: [u16; 3],
+    addresses_used: u8,
+    pub(super) lab: Lab,
+}
+
+fn name(pod: usize) -> String {
+    format!("shop-{pod}.test")
+}
+
+impl Pods {
+    pub(super) fn prepare(count: usize) -> Option<Self> {
+        let lab = Lab::open().filter(|_| has_program("unshare"))?;
+        let folder = lab.folder().display();
+        fs::write(lab.folder().join("nsswitch.conf"), "hosts: files\n").unwrap();
+        let script = format!(
+            "#!/bin/sh\nexec unshare --user --map-root-user --mount sh -ec \
+             'for file in hosts nsswitch.conf; do mount --bind {folder}/$file /etc/$file; done; exec \"$@\"' sh {} \"$@\"\n",
+            program()
+        );
+        let wrapper = lab.folder().join("cfgserver");
+        fs::write(&wrapper, script).unwrap();
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+        let options = NodeOptions {
+            id: 1,
+            port: lab.port(),
+            words: vec![
+                "--initial-password-file".to_owned(),
+                lab.secret("node-password", NODE_PASSWORD),
+            ],
+        };
+        let mut pods = Self {
+            pods: Vec::new(),
+            node: Node::new(&lab, options),
+            program: wrapper.display().to_string(),
+            ports: [(); 3].map(|()| lab.port()),
+            addresses_used: 0,
+            lab,
+        };
+        for _ in 0..count {
+            pods.add();
+        }
+        pods.node.run_program(&pods.program);
+        pods.node.log_in_as("default", NODE_PASSWORD);
+        pods.node.start();
+        Some(pods)
+    }
+
+    /// A group whose primary is pod 0, and whose instances all have the key `born`.
+    pub(super) fn running(count: usize) -> Option<Self> {
+        let mut pods = Self::prepare(count)?;
+        (0..count).for_each(|pod| pods.start(pod));
+        pods.wait_ready();
+        let mut client = pods.direct(0);
+        assert!(client.call(&["SET", "born", "yes"]).is_ok());
+        let replicas = count as i64 - 1;
+        assert_eq!(
+            client.call(&["WAIT", &replicas.to_string(), "0"]),
+            Value::Integer(replicas)
+        );
+        Some(pods)
+    }
+
+    fn new_address(&mut self) -> Ipv4Addr {
+        self.addresses_used += 1;
+        Ipv4Addr::new(127, 0, 79, self.addresses_used)
+    }
+
+    pub(super) fn add(&mut self) -> usize {
+        let (pod, ip) = (self.pods.len(), self.new_address());
+        self.pods.push(Pod { ip, process: None });
+        self.lose_volume(pod);
+        self.publish_names();
+        pod
+    }
+
+    /// Overwrites the hosts file without truncating it, so that no lookup finds it empty.
+    pub(super) fn publish_names(&self) {
+        let lines = self
+            .pods
+            .iter()
+            .enumerate()
+            .map(|(at, pod)| format!("{} {}\n", pod.ip, name(at)));
+        let mut options = fs::OpenOptions::new();
+        let file = options.write(true).create(true).open(self.lab.folder().join("hosts"));
+        let text = format!("{:1000}\n", lines.collect::<String>());
+        file.unwrap().write_all(text.as_bytes()).unwrap();
+    }
+
+    pub(super) fn remove_last_name(&mut self) {
+        self.pods.pop();
+        self.publish_names();
+    }
+
+    pub(super) fn move_with_stale_name(&mut self, pod: usize) {
+        self.pods[pod].ip = self.new_address();
+    }
+
+    pub(super) fn folder(&self, pod: usize) -> PathBuf {
+        self.lab.folder().join(name(pod))
+    }
+
+    pub(super) fn lose_volume(&self, pod: usize) {
+        _ = fs::remove_dir_all(self.folder(pod));
+        fs::create_dir(self.folder(pod)).unwrap();
+        fs::write(self.folder(pod).join("redis.conf"), "").unwrap();
+    }
+
+    pub(super) fn start(&mut self, pod: usize) {
+        self.start_with(pod, &[], &[]);
+    }
+
+    /// Starts a pod with other values for options of `run`, and more arguments for Redis.
+    pub(super) fn start_with(&mut self, pod: usize, options: &[&str], for_redis: &[&str]) {
+        let (ip, [port, forwarder, http]) = (self.pods[pod].ip.to_string(), self.ports);
+        let usual = [
+            ("--name", name(pod)),
+            ("--first", name(0)),
+            ("--members", format!("{},{}", name(0), name(1))),
+            ("--port", self.node.port.to_string()),
+            ("--set", "down-after-milliseconds=2000".to_owned()),
+            ("--forget-after", "1s".to_owned()),
+            ("--primary-listen", format!("{ip}:{forwarder}")),
+            ("--http-listen", format!("{ip}:{http}")),
+        ];
+        let mut command = without_settings(&self.program);
+        command
+            .env("CFGSERVER_NODES_PASSWORD", NODE_PASSWORD)
+            .env("CFGSERVER_RUN_AUTH_PASS", REDIS_PASSWORD);
+        command
+            .current_dir(self.folder(pod))
+            .args(["run", "shop"])
+            .args(options);
+        for (option, value) in usual.iter().filter(|(option, _)| !options.contains(option)) {
+            command.args([option, value.as_str()]);
+        }
+        command.args([
+            "--",
+            "redis-server",
+            "./redis.conf",
+            "--bind",
+            &ip,
+            "--port",
+            &port.to_string(),
+        ]);
+        command
+            .args(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"])
+            .args(for_redis);
+        self.lab.watch_log(&self.log_path(pod));
+        self.pods[pod].process = Some(Process::start(&mut command, &self.log_path(pod)));
+    }
+
+    fn log_path(&self, pod: usize) -> PathBuf {
+        self.lab.folder().join(format!("pod-{pod}.log"))
+    }
+
+    pub(super) fn log(&self, pod: usize) -> String {
+        fs::read_to_string(self.log_path(pod)).unwrap()
+    }
+
+    pub(super) fn signal(&self, pod: usize, signal: &str) {
+        self.pods[pod].process.as_ref().unwrap().signal(signal);
+    }
+
+    pub(super) fn exit_code(&mut self, pod: usize) -> Option<i32> {
+        let process = self.pods[pod].process.as_mut().unwrap();
+        let status = wait_for("the pod exits", FAILOVER, || process.ended());
+        self.pods[pod].process = None;
+        status.code()
+    }
+
+    pub(super) fn stop(&mut self, pod: usize) -> Option<i32> {
+        self.signal(pod, "TERM");
+        self.exit_code(pod)
+    }
+
+    pub(super) fn stop_all(&mut self) {
+        (0..self.pods.len()).for_each(|pod| self.signal(pod, "TERM"));
+        (0..self.pods.len()).for_each(|pod| assert_eq!(self.exit_code(pod), Some(0)));
+    }
+
+    /// Kills `cfgserver run` and its Redis.
+    pub(super) fn kill(&mut self, pod: usize) {
+        let Some(process) = self.pods[pod].process.take() else {
+            return;
+        };
+        let id = process.id();
+        let script = format!("kill -STOP {id}; kill -KILL $(cat /proc/{id}/task/*/children) {id}");
+        _ = Command::new("sh").args(["-c", &script]).output();
+    }
+
+    /// The body of `/ready`.
+    pub(super) fn readiness(&self, pod: usize) -> Option<String> {
+        let mut stream = TcpStream::connect((self.pods[pod].ip, self.ports[2])).ok()?;
+        stream.set_read_timeout(Some(SOON)).ok()?;
+        stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").ok()?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok()?;
+        let (head, body) = response.split_once("\r\n\r\n")?;
+        assert_eq!(head.starts_with("HTTP/1.1 200"), body == "ready\n", "{response}");
+        Some(body.trim().to_owned())
+    }
+
+    pub(super) fn wait_for_reason(&self, pod: usize, reason: &str) {
+        let has_reason = || self.readiness(pod).is_some_and(|found| found.contains(reason));
+        wait_until(&format!("pod {pod} reports: {reason}"), FAILOVER, has_reason);
+    }
+
+    pub(super) fn wait_ready(&self) {
+        for pod in 0..self.pods.len() {
+            let is_ready = || self.readiness(pod).as_deref() == Some("ready");
+            wait_until(&format!("pod {pod} is ready"), FAILOVER, is_ready);
+        }
+    }
+
+    pub(super) fn primary(&self) -> Option<usize> {
+        let primary = self.node.try_call(&["SENTINEL", "MASTER", "shop"])?;
+        (0..self.pods.len()).find(|pod| primary.field("host-name") == Some(&name(*pod)))
+    }
+
+    pub(super) fn forwarder(&self, pod: usize) -> SocketAddr {
+        (self.pods[pod].ip, self.ports[1]).into()
+    }
+
+    pub(super) fn forwarded(&self, pod: usize) -> Client {
+        logged_in(self.forwarder(pod))
+    }
+
+    pub(super) fn direct(&self, pod: usize) -> Client {
+        logged_in((self.pods[pod].ip, self.ports[0]).into())
+    }
+}
+
+fn logged_in(address: SocketAddr) -> Client {
+    wait_for("Redis accepts the password", SOON, || {
+        let mut client = Client::reach(address, SOON).ok()?;
+        client
+            .try_call(&["AUTH", REDIS_PASSWORD])
+            .ok()?
+            .is_ok()
+            .then_some(client)
+    })
+}
+
+impl Drop for Pods {
+    fn drop(&mut self) {
+        (0..self.pods.len()).for_each(|pod| self.kill(pod));
+    }
+}
