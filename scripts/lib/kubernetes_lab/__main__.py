@@ -23,6 +23,8 @@ from cluster import Failure, run, start_cluster, wait_for, write
 INSTALL_S, PAUSE_S, DOWN_AFTER_S = 30, 0.5, 5
 # Writes that were acknowledged this long before a crash have been replicated.
 REPLICATED_S = 0.2
+# The status keeps reporting these for a while after an outage.
+PAST_EVENTS = {"lost-writes", "given-up"}
 DOMAIN = "default.svc.cluster.local"
 failures: list[str] = []
 
@@ -62,24 +64,22 @@ class Release:
         since = time.monotonic()
         wait_for("writes", lambda: [writer.check_writes_since(since) for writer in self.writers])
 
-    def cfgserver(self, *words: str) -> str:
+    def cfgserver(self, *words: str, codes: tuple[int, ...] = (0,)) -> str:
         tls = ["--tls", "--tls-ca-cert-file=/run/tls/ca.crt"] if self.tls else []
-        return run("kubectl", "exec", f"{self.name}-nodes-0", "--", "cfgserver", *words, *tls)
+        return run("kubectl", "exec", f"{self.name}-nodes-0", "--", "cfgserver", *words, *tls, codes=codes)
 
-    def check_settled(self, may_report_loss: bool) -> None:
+    def check_settled(self, had_outage: bool) -> None:
         for found in json.loads(run("kubectl", "get", "statefulsets", "--output=json"))["items"]:
             counts = {found["status"].get(count, 0) for count in ["replicas", "readyReplicas", "updatedReplicas"]}
             if counts != {found["spec"]["replicas"]} or found["status"]["observedGeneration"] != found["metadata"]["generation"]:
                 raise Failure(f"{found['metadata']['name']}: {found['status']}")
-        try:
-            self.cfgserver("status")
-        except Failure as failure:
-            problems = [line for line in str(failure).splitlines() if line.startswith("!")]
-            if not (may_report_loss and problems and all("cfgserver lost" in line for line in problems)):
-                raise
+        status = json.loads(self.cfgserver("status", "--json", codes=(0, 2)))
+        problems = [problem for problem in status["problems"] if not (had_outage and problem["kind"] in PAST_EVENTS)]
+        if problems or status["health"] == "unknown":
+            raise Failure(f"{status['health']}: {problems}")
 
-    def settle(self, may_report_loss: bool = False) -> None:
-        wait_for("ready pods and status OK", lambda: self.check_settled(may_report_loss))
+    def settle(self, had_outage: bool = False) -> None:
+        wait_for("ready pods and status OK", lambda: self.check_settled(had_outage))
         self.wait_for_writes()
 
     @contextlib.contextmanager
@@ -87,7 +87,7 @@ class Release:
         """Checks a step as the clients saw it. A crash may lose the writes that were not replicated yet."""
         began = time.monotonic()
         yield
-        self.settle(is_crash)
+        self.settle(had_outage=pause_s > PAUSE_S)
         pause = max(writer.longest_pause(began) for writer in self.writers)
         lost = [at for writer in self.writers for at in writer.take_lost()]
         is_kept = all(is_crash and abs(at - self.crashed_at) < REPLICATED_S for at in lost)
@@ -134,6 +134,9 @@ def exercise(name: str, server: str) -> None:
     with release.step("scale to 2, with the primary on a pod that goes", PAUSE_S):
         release.cfgserver("switchover", "main", "--to", f"{name}-main-4.{name}-main-pods.{DOMAIN}:6379")
         release.scale(2)
+        # The status is judged only when the nodes have missed the removed pods.
+        run("kubectl", "wait", "--for=delete", "pod", f"{name}-main-4", "--timeout=2m")
+        time.sleep(DOWN_AFTER_S + 2)
     with release.step("scale to 0 and back"):
         release.scale(0)
         run("kubectl", "wait", "--for=delete", "pods", "--selector=app.kubernetes.io/component=main", "--timeout=2m")

@@ -16,14 +16,14 @@ class Failure(Exception):
     """A command or a check has failed."""
 
 
-def run(*words: object, stdin: str | None = None) -> str:
+def run(*words: object, stdin: str | None = None, codes: tuple[int, ...] = (0,)) -> str:
     done = subprocess.run([str(word) for word in words], input=stdin, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
+    if done.returncode not in codes:
         raise Failure(f"{' '.join(map(str, words))}: {done.stdout}{done.stderr}")
     return done.stdout
 
 
-def wait_for(what: str, attempt: Callable[[], object], seconds: float = 180) -> None:
+def wait_for(what: str, attempt: Callable[[], object], seconds: float = 120) -> None:
     """Repeats `attempt` until it raises no Failure."""
     deadline = time.monotonic() + seconds
     while True:

@@ -13,6 +13,9 @@ use crate::redis_config::RedisCommand;
 use crate::{LOG, RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 100;
+/// How long a primary waits before it picks a successor, so that instances which are stopped with it
+/// have ruled themselves out.
+const SETTLE_MS: DurationMs = 500;
 /// How long a replica keeps running. Load balancers stop sending it new clients meanwhile, and if the
 /// whole group is stopping, it receives the primary's last writes.
 const LINGER_MS: DurationMs = 3_000;
@@ -24,6 +27,7 @@ pub(crate) async fn prepare_to_stop(config: &RunConfig, clock: Clock) {
     if let Err(error) = own.call(&["CONFIG", "SET", "replica-priority", "0"]).await {
         warn!(target: LOG, %error, "cannot set replica-priority to 0");
     }
+    sleep_ms(SETTLE_MS.min(config.grace_ms / 10)).await;
     let mut obstacle = None;
     let limit = Duration::from_millis(config.grace_ms / 2);
     _ = tokio::time::timeout(limit, step_down(config, &mut own, clock, &mut obstacle)).await;
