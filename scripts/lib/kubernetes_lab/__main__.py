@@ -38,17 +38,18 @@ def report(what: str, figures: str, is_ok: bool) -> None:
 class Release:
     """An installation with the group `main` on volumes, and the group `scratch` without."""
 
-    def __init__(self, name: str, server: str, groups: list[str], tls: bool = False) -> None:
+    def __init__(self, name: str, server: str, groups: list[str], tls: bool = False, auth: bool = True) -> None:
         self.name, self.groups, self.tls = name, groups, tls
         self.crashed_at = 0.0
         values = {"redis": {"image": "lab.test/redis:1", "command": server}, "tls": {"existingSecret": "certificates" if tls else ""},
-                  "groups": [{"name": group, "persistence": group == "main"} for group in groups]}
+                  "auth": {"enabled": auth}, "groups": [{"name": group, "persistence": group == "main"} for group in groups]}
         self.helm = [name, next(FOLDER.glob("release/*.tgz")), "--values", write("values.json", values)]
         began = time.monotonic()
         run("helm", "install", *self.helm)
         secret = json.loads(run("kubectl", "get", "secret", name, "--output=json"))["data"]
         options = {**TIMEOUTS, **({"ssl": True, "ssl_ca_certs": "ca.crt"} if tls else {})}
-        to_redis, to_nodes = ({**options, "password": base64.b64decode(secret[key])} for key in ["redis-password", "node-password"])
+        to_redis, to_nodes = ({**options, "password": base64.b64decode(secret[key]) if auth else None}
+                              for key in ["redis-password", "node-password"])
         nodes = [(f"{name}-nodes-{ordinal}.{name}-nodes-pods.{DOMAIN}", 26379) for ordinal in range(3)]
         self.sentinel = redis.Sentinel(nodes, sentinel_kwargs=to_nodes, **to_redis)
         self.writers = [writer for group in groups for writer in [
@@ -172,8 +173,28 @@ def exercise_tls() -> None:
     release.uninstall()
 
 
+def exercise_open() -> None:
+    """Without passwords. Replaces a node as the manual says."""
+    release = Release("open", "redis-server", ["main"], auth=False)
+
+    def change_nodes(*words: object) -> None:
+        try:
+            redis.Redis(f"open-nodes-0.open-nodes-pods.{DOMAIN}", 26379, socket_timeout=60).execute_command("CFG", "NODE", *words)
+        except redis.RedisError as error:
+            raise Failure(str(error)) from None
+
+    with release.step("a node is replaced", PAUSE_S):
+        change_nodes("REMOVE", 2)
+        run("helm", "upgrade", *release.helm, "--set=nodes.joining.1=4")
+        run("kubectl", "delete", "pvc", "data-open-nodes-1", "--wait=false")
+        run("kubectl", "delete", "pod", "open-nodes-1")
+        wait_for("the new node", lambda: change_nodes("ADD", 4, f"open-nodes-1.open-nodes-pods.{DOMAIN}:26379"))
+    release.uninstall()
+
+
 def main() -> int:
-    releases = {"redis": lambda: exercise("redis", "redis-server"), "valkey": lambda: exercise("valkey", "valkey-server"), "tls": exercise_tls}
+    releases = {"redis": lambda: exercise("redis", "redis-server"), "valkey": lambda: exercise("valkey", "valkey-server"),
+                "tls": exercise_tls, "open": exercise_open}
     os.chdir(FOLDER / "state")
     start_cluster(FOLDER)
     try:
