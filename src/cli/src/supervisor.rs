@@ -16,9 +16,6 @@ use crate::run::run_on;
 use crate::tools::changes::parse_duration_arg;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
-/// One Redis process cannot keep more forwarding threads busy.
-const THREADS_MAX: usize = 2;
-
 pub(super) const HELP: &str = "\
 Asks the nodes for the instance's role before Redis listens, and waits if they cannot tell. At SIGTERM a primary switches over first.
 Other signals and the exit code of Redis are passed on.
@@ -155,13 +152,12 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
         redis,
     };
     Ok(Invocation::tool(move || {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let mut runtime = runtime::Builder::new_multi_thread();
-        runtime
-            .worker_threads(cores.min(THREADS_MAX))
-            .thread_name("cfgserver-run");
+        // One thread, like Redis. Every ready instance forwards, so the load is spread anyway.
+        let mut runtime = runtime::Builder::new_current_thread();
         Ok(run_on(&mut runtime, line.log_level, line.log_format, async {
-            open_files::raise_open_files(2 * config.connections_max);
+            if config.primary_listen.is_some() {
+                open_files::raise_open_files(2 * config.connections_max);
+            }
             cfgserver_supervisor::run(&config).await
         }))
     }))
