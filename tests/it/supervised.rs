@@ -48,6 +48,31 @@ fn a_group_that_is_stopped_at_once_starts_again_with_one_primary_at_new_addresse
 }
 
 #[test]
+fn a_group_that_is_stopped_with_its_nodes_keeps_every_write() {
+    let Some(mut pods) = Pods::running(2) else { return };
+    let mut client = pods.direct(0);
+    pods.node.kill();
+    (0..2).for_each(|pod| pods.signal(pod, "TERM"));
+    let mut acknowledged = 0;
+    wait_until("the primary stops", FAILOVER, || {
+        let Ok(Value::Integer(count)) = client.try_call(&["INCR", "count"]) else {
+            return true;
+        };
+        acknowledged = count;
+        false
+    });
+    (0..2).for_each(|pod| assert_eq!(pods.exit_code(pod), Some(0)));
+    assert!(pods.log(0).contains("no replica is staying"), "{}", pods.log(0));
+    pods.node.start();
+    pods.start(1);
+    pods.wait_for_reason(1, "waiting for its primary");
+    pods.start(0);
+    pods.wait_ready();
+    let count: i64 = pods.forwarded(1).call(&["GET", "count"]).text().parse().unwrap();
+    assert!(count >= acknowledged && acknowledged > 0, "{count} of {acknowledged}");
+}
+
+#[test]
 fn a_primary_that_returns_empty_at_a_new_address_becomes_a_replica_although_its_name_is_stale() {
     let Some(mut pods) = Pods::running(2) else { return };
     pods.kill(0);

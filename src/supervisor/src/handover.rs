@@ -19,6 +19,10 @@ const SETTLE_MS: DurationMs = 500;
 /// How long a replica keeps running. Load balancers stop sending it new clients meanwhile, and if the
 /// whole group is stopping, it receives the primary's last writes.
 const LINGER_MS: DurationMs = 3_000;
+/// How long a primary runs on without a replica that is staying. Long enough for the replicas to be
+/// repointed after a promotion, and well below `LINGER_MS`.
+const ABANDONED_MS: DurationMs = 1_500;
+const NO_SUCCESSOR: &str = "no replica is staying";
 
 /// Returns when Redis may be stopped, or after half of the grace period, which leaves it time to save.
 pub(crate) async fn prepare_to_stop(config: &RunConfig, clock: Clock) {
@@ -30,7 +34,11 @@ pub(crate) async fn prepare_to_stop(config: &RunConfig, clock: Clock) {
     sleep_ms(SETTLE_MS.min(config.grace_ms / 10)).await;
     let mut obstacle = None;
     let limit = Duration::from_millis(config.grace_ms / 2);
-    _ = tokio::time::timeout(limit, step_down(config, &mut own, clock, &mut obstacle)).await;
+    let is_abandoned = tokio::select! {
+        _ = tokio::time::timeout(limit, step_down(config, &mut own, clock, &mut obstacle)) => false,
+        () = until_abandoned(config, clock) => true,
+    };
+    let obstacle = is_abandoned.then(|| NO_SUCCESSOR.to_owned()).or(obstacle);
     if let Some(reason) = obstacle {
         warn!(target: LOG, reason, "stopping the primary without a switchover");
     }
@@ -63,6 +71,25 @@ async fn step_down(config: &RunConfig, own: &mut Instance<'_>, clock: Clock, obs
     }
 }
 
+/// Returns when this is a primary whose replicas are all stopping. It needs no node, because the nodes may
+/// be stopping too. A primary that outlived its replicas would accept writes that none of them has.
+async fn until_abandoned(config: &RunConfig, clock: Clock) {
+    let (mut own, mut accompanied_at) = (Instance::own(config), clock.now());
+    while clock.now().since(accompanied_at) < ABANDONED_MS {
+        sleep_ms(RETRY_MS).await;
+        let Ok(info @ InstanceInfo { is_primary: true, .. }) = own.info().await else {
+            accompanied_at = clock.now();
+            continue;
+        };
+        for replica in info.replicas {
+            let its = Instance::at(config, replica).info().await;
+            if !its.is_ok_and(|its| its.priority == Some(0)) {
+                accompanied_at = clock.now();
+            }
+        }
+    }
+}
+
 enum Progress {
     Replica,
     Pending(String),
@@ -90,7 +117,7 @@ async fn request_switchover(
         has_successor |= info.map_or(replica.is_up(), |info| info.priority != Some(0));
     }
     if !has_successor {
-        return Ok(Progress::Impossible("no replica is staying"));
+        return Ok(Progress::Impossible(NO_SUCCESSOR));
     }
     let reply = nodes.fail_over(&["COORDINATED"]).await?;
     Ok(Progress::Pending(

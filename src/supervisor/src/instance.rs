@@ -28,6 +28,8 @@ pub(crate) struct InstanceInfo {
     /// Whether this process has ever been connected to its primary.
     pub(crate) was_linked: bool,
     pub(crate) priority: Option<u64>,
+    /// The announced addresses of the connected replicas.
+    pub(crate) replicas: Vec<HostPort>,
 }
 
 /// A connection to an instance, which is opened again after a failure.
@@ -108,8 +110,19 @@ impl<'a> Instance<'a> {
             // Redis reports -1 for a link that was never up.
             was_linked: is_link_up || info.number("master_link_down_since_seconds").is_some(),
             priority: info.number("slave_priority"),
+            replicas: (0..)
+                .map_while(|index| info.get(&format!("slave{index}")))
+                .filter_map(replica_address)
+                .collect(),
         })
     }
+}
+
+/// Reads a line such as `ip=10.0.0.2,port=6379,state=online`.
+fn replica_address(line: &str) -> Option<HostPort> {
+    let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
+    let (host, port) = (field("ip=")?.to_owned(), field("port=")?.parse().ok()?);
+    Some(HostPort { host, port })
 }
 
 pub(crate) fn is_auth_error(fault: &anyhow::Error) -> bool {

@@ -22,6 +22,9 @@ const RETRY_MS: DurationMs = 200;
 const CREATE_AFTER_MS: DurationMs = 2 * monitor::POLL_MS;
 /// How long a primary that has lost its data waits for replicas that may have it on disk.
 const REPLICAS_WAIT_MS: DurationMs = 120_000;
+/// How long the replicas of a group that was stopped entirely wait for its primary. The nodes would promote
+/// the first one that starts, although the primary may have saved more.
+const PRIMARY_WAIT_MS: DurationMs = 10_000;
 /// How long the leader must find no eligible replica before that is believed. A new leader has not seen them yet.
 const REFUSED_MS: DurationMs = 2_000;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,6 +46,7 @@ pub(crate) async fn find_role(config: &RunConfig, health: &Health, clock: Clock)
         nodes: Nodes::new(config),
         missing_since: None,
         primary_since: None,
+        replica_since: None,
         refused_since: None,
         is_configured: false,
     };
@@ -63,6 +67,8 @@ struct Startup<'a> {
     missing_since: Option<Instant>,
     /// Since when the nodes have named this instance as the primary.
     primary_since: Option<Instant>,
+    /// Since when the nodes have named another instance.
+    replica_since: Option<Instant>,
     /// Since when the leader has found no eligible replica, with the primary judged down.
     refused_since: Option<Instant>,
     /// Whether this instance's settings have been applied to the cluster.
@@ -146,6 +152,13 @@ impl Startup<'_> {
         let primary = &group.primary;
         let info = self.inspect(primary).await?;
         self.confirm(group).await?;
+        let now = self.clock.now();
+        let is_cold_start = info.is_none() && !group.replicas.iter().any(Member::is_up);
+        let has_waited = now.since(*self.replica_since.get_or_insert(now)) >= PRIMARY_WAIT_MS;
+        ensure!(
+            !is_cold_start || has_waited || !self.config.redis.has_saved_data(),
+            "the whole group is down: waiting for its primary to start first"
+        );
         let is_known = group.replicas.iter().any(|replica| me.is(replica));
         // The nodes protect only the data of instances that they know.
         let is_safe = |info: InstanceInfo| {

@@ -18,6 +18,9 @@ const REDIS_PASSWORD: &str = "of \"Redis\" \\ #1";
 /// Several polls of `cfgserver run`, and longer than its `--forget-after`.
 pub(super) const A_WHILE: Duration = Duration::from_secs(3);
 
+/// A cold start has several fixed waits of 10 seconds.
+const STARTUP: Duration = Duration::from_secs(120);
+
 struct Pod {
     ip: Ipv4Addr,
     process: Option<Process>,
@@ -239,7 +242,7 @@ impl Pods {
     pub(super) fn wait_ready(&self) {
         for pod in 0..self.pods.len() {
             let is_ready = || self.readiness(pod).as_deref() == Some("ready");
-            wait_until(&format!("pod {pod} is ready"), FAILOVER, is_ready);
+            wait_until(&format!("pod {pod} is ready"), STARTUP, is_ready);
         }
     }
 
