@@ -31,7 +31,7 @@ fn the_playbooks_of_the_manual_apply_a_fleet_file_and_find_drift() {
     std::os::unix::fs::symlink(cfgserver().get_program(), programs.join("cfgserver")).unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let address = format!("127.0.0.1:{}", node.port);
-    let [apply, drift] = playbooks().try_into().expect("the page has two playbooks");
+    let [apply, drift, _reboot] = playbooks().try_into().expect("the page has three playbooks");
     fs::write(folder.join("fleet.yml"), apply).unwrap();
     fs::write(folder.join("drift.yml"), drift).unwrap();
     let text = format!(

@@ -137,7 +137,9 @@ mod tests {
         let files = authority.options("node") + &authority.client_options("client");
         let listen = "listen = \"127.0.0.1:7\"\ntls-listen = \"127.0.0.1:6\"\n";
         let secured = to_toml(&read(&format!("{files}{listen}")));
-        let founding = to_toml(&read(&format!("{secret}peers = \"1=127.0.0.1:26379\"")));
+        let founding = to_toml(&read(&format!(
+            "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\""
+        )));
         let joining = to_toml(&read(&format!(
             "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\""
         )));
