@@ -148,6 +148,7 @@ def exercise(name: str, server: str) -> None:
     primaries = [release.primary(group) for group in release.groups]
     with release.step("the nodes lose their volumes"):
         run("kubectl", "scale", "statefulset", f"{name}-nodes", "--replicas=0")
+        run("kubectl", "wait", "--for=delete", "pods", "--selector=app.kubernetes.io/component=nodes", "--timeout=2m")
         run("kubectl", "delete", "pvc", *(f"data-{name}-nodes-{ordinal}" for ordinal in range(3)))
         run("kubectl", "scale", "statefulset", f"{name}-nodes", "--replicas=3")
     adopted = [release.primary(group) for group in release.groups]
