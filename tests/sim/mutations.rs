@@ -124,16 +124,14 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::OlderCopyServes
             | Mutation::VotesAtOnce
             | Mutation::LateVoteDropped
-            | Mutation::AcknowledgedUnsynced
-            | Mutation::SlowAnswersDropped,
+            | Mutation::AcknowledgedUnsynced,
         ) => None,
         (
             Kind::Full,
             Mutation::OlderCopyServes
             | Mutation::VotesAtOnce
             | Mutation::LateVoteDropped
-            | Mutation::AcknowledgedUnsynced
-            | Mutation::SlowAnswersDropped,
+            | Mutation::AcknowledgedUnsynced,
         ) => Some(100),
         (Kind::Full, Mutation::EventBeforeCommit) => Some(50),
         (Kind::Full, Mutation::EmptyNodeFounds) => Some(500),

@@ -57,9 +57,6 @@ listed_enum! {
         LateVoteDropped,
         /// Log entries are acknowledged before they are on the disk.
         AcknowledgedUnsynced,
-        /// A reply that takes longer than the heartbeat interval is dropped, as openraft does by
-        /// default.
-        SlowAnswersDropped,
         /// The topology document for proxies is not updated when a primary's address changes.
         TopologyKept,
         /// A server of a pool is named after the address of its primary, so that a switch moves keys.

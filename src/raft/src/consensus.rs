@@ -33,7 +33,6 @@ mod records;
 mod refounded;
 mod requests;
 mod room;
-mod runtime;
 mod sequences;
 mod service;
 mod shared;
@@ -43,6 +42,7 @@ mod start;
 mod state_machine;
 mod tuning;
 mod types;
+mod wire;
 mod write;
 
 pub use feed::{AppliedEntry, ApplySink};

@@ -14,16 +14,16 @@ use cfgserver_model::{Member, RunId, Timestamp};
 use cfgserver_state::{Command, CommandOutcome, Entry, State, SwitchProof, apply};
 pub use directory::data_directory;
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{SnapshotResponse, VoteResponse};
 use samples::{address, monitor, populated};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::formation::{BootstrapStatus, ClusterAssignment};
-use super::network::{AppendBody, SnapshotChunk, TransferBody};
 use super::records::{decode, encode};
 use super::service::{ForwardBody, Forwarded};
 use super::types::{LogEntry, TypeConfig};
+use super::wire::{AppendBody, AppendReply, SnapshotChunk, TransferBody, VoteBody};
 
 /// Decodes a value, and asserts that it round-trips through the encoding.
 fn stays_itself<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
@@ -116,8 +116,8 @@ pub fn peer_body(bytes: &[u8]) {
     };
     match kind % 14 {
         0 => drop(stays_itself::<AppendBody>(body)),
-        1 => drop(stays_itself::<AppendEntriesResponse<TypeConfig>>(body)),
-        2 => drop(stays_itself::<VoteRequest<TypeConfig>>(body)),
+        1 => drop(stays_itself::<AppendReply>(body)),
+        2 => drop(stays_itself::<VoteBody>(body)),
         3 => drop(stays_itself::<VoteResponse<TypeConfig>>(body)),
         4 => drop(stays_itself::<SnapshotChunk>(body)),
         5 => drop(stays_itself::<SnapshotResponse<TypeConfig>>(body)),

@@ -24,8 +24,7 @@ use groups::{group, in_maintenance, promoting, undoing, with_later_settings, wit
 use names::command_name;
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,11 +32,11 @@ use values::{commands, entry, header, host, log_id, membership, name, node, shar
 
 use super::formation::{BootstrapStatus, ClusterAssignment, ReportedJoinState};
 use super::identity::{MembershipOrigin, NodeIdentity};
-use super::network::{AppendBody, SnapshotChunk, TransferBody, digest};
 use super::records::{decode, encode};
 use super::service::{ForwardBody, Forwarded};
 use super::state_machine::{AppliedRecord, SnapshotRecord};
 use super::types::{SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use super::wire::{AppendBody, AppendReply, SnapshotChunk, TransferBody, VoteBody, digest};
 
 /// One value: what it encodes to decodes to the same.
 fn record<T: Serialize + DeserializeOwned>(book: &mut Book, name: &str, value: &T) {
@@ -210,19 +209,16 @@ fn what_raft_says_to_peers_keeps_its_bytes() {
     let older = |bytes: &[u8]| Ok(encode(&decode::<AppendBody>(bytes)?.into_request()));
     book.record("RAFT.APPEND of an older node", 1, &encode(&append), older);
     for (name, answer) in [
-        ("success", AppendEntriesResponse::<TypeConfig>::Success),
-        (
-            "partial success",
-            AppendEntriesResponse::PartialSuccess(Some(log_id(4))),
-        ),
-        ("conflict", AppendEntriesResponse::Conflict),
-        ("higher vote", AppendEntriesResponse::HigherVote(Vote::new(8, 2))),
+        ("success", AppendReply::Success),
+        ("partial success", AppendReply::PartialSuccess(Some(log_id(4)))),
+        ("conflict", AppendReply::Conflict),
+        ("higher vote", AppendReply::HigherVote(Vote::new(8, 2))),
     ] {
         record(&mut book, &format!("answer to RAFT.APPEND, {name}"), &answer);
     }
     let mut vote = VoteRequest::<TypeConfig>::new(Vote::new(8, 2), Some(log_id(9)));
-    vote.leadership_transfer = true;
-    record(&mut book, "RAFT.VOTE and RAFT.PREVOTE", &vote);
+    vote.leadership_transfer_from = Some(Vote::new_committed(7, 3));
+    record(&mut book, "RAFT.VOTE and RAFT.PREVOTE", &VoteBody::from(vote));
     let answer = VoteResponse::<TypeConfig>::new(Vote::new(8, 2), Some(log_id(9)), true);
     record(&mut book, "answer to RAFT.VOTE and RAFT.PREVOTE", &answer);
     let data = Bytes::from_static(b"half of a snapshot");

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_model::{DurationMs, Node, NodeId};
+use cfgserver_model::{Node, NodeId};
 use futures_util::future::{Either, select};
 use futures_util::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
@@ -19,18 +19,18 @@ use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tokio::time::Sleep;
 
 use super::elections::Elections;
 use super::records::{decode, encode};
 use super::shared::led_majority_ms;
-use super::types::{LogEntry, LogId, MetricsReceiver, Snapshot, SnapshotMeta, TypeConfig, Vote};
+use super::types::{LogId, MetricsReceiver, Snapshot, TypeConfig, Vote};
+use super::wire::{AppendBody, AppendReply, SnapshotChunk, TransferBody, VoteBody, digest};
 use crate::peers::{Call, CallError, Link, LinkPurpose, Links, PendingPeerReply};
 
 /// Timeout for RPCs that make the peer persist entries or a vote. A dead peer is detected earlier
@@ -114,72 +114,6 @@ pub(crate) struct Network {
     elections: Arc<Elections>,
 }
 
-/// Wire format of an append or heartbeat: openraft's request, plus the age of the leader's last
-/// majority acknowledgement.
-#[derive(Serialize, Deserialize)]
-pub(super) struct AppendBody {
-    vote: Vote,
-    prev_log_id: Option<LogId>,
-    entries: Vec<LogEntry>,
-    leader_commit: Option<LogId>,
-    /// How long ago a majority answered the leader.
-    #[serde(default)]
-    pub(super) majority_ms: Option<DurationMs>,
-    /// Whether this is only a heartbeat, whose reply need not wait for the disk.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) heartbeat: bool,
-}
-
-impl AppendBody {
-    pub(super) fn new(request: AppendEntriesRequest<TypeConfig>, majority_ms: Option<DurationMs>) -> Self {
-        Self {
-            vote: request.vote,
-            prev_log_id: request.prev_log_id,
-            entries: request.entries,
-            leader_commit: request.leader_commit,
-            majority_ms,
-            heartbeat: false,
-        }
-    }
-
-    pub(super) fn into_request(self) -> AppendEntriesRequest<TypeConfig> {
-        AppendEntriesRequest {
-            vote: self.vote,
-            prev_log_id: self.prev_log_id,
-            entries: self.entries,
-            leader_commit: self.leader_commit,
-        }
-    }
-}
-
-/// Wire format of one chunk of a snapshot transfer.
-#[derive(Serialize, Deserialize)]
-pub(super) struct SnapshotChunk {
-    pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta,
-    pub(super) offset: u64,
-    pub(super) data: Bytes,
-    pub(super) last: bool,
-    /// Digest of the whole snapshot, sent with the last chunk. Older versions do not send it.
-    #[serde(default)]
-    pub(super) digest: Option<Bytes>,
-}
-
-/// Returns the SHA-256 of a snapshot's metadata and data, which the receiver verifies before
-/// installing it.
-pub(super) fn digest(meta: &SnapshotMeta, data: &[u8]) -> Bytes {
-    let digest = Sha256::new().chain_update(encode(meta)).chain_update(data).finalize();
-    Bytes::copy_from_slice(&digest)
-}
-
-/// The request to take over leadership.
-#[derive(Serialize, Deserialize)]
-pub(super) struct TransferBody {
-    pub(super) from_leader: Vote,
-    pub(super) to: NodeId,
-    pub(super) last_log_id: Option<LogId>,
-}
-
 impl Network {
     /// Returns the link to the peer's current address. openraft keeps its client even after the
     /// node has moved.
@@ -195,10 +129,9 @@ impl Network {
     fn append_body(&self, request: AppendEntriesRequest<TypeConfig>) -> AppendBody {
         let metrics = self.pulse.get();
         let majority_ms = metrics.and_then(|metrics| led_majority_ms(&metrics.borrow_watched()));
-        AppendBody {
-            heartbeat: self.purpose == LinkPurpose::Heartbeat,
-            ..AppendBody::new(request, majority_ms)
-        }
+        let mut body = AppendBody::new(request, majority_ms);
+        body.heartbeat = self.purpose == LinkPurpose::Heartbeat;
+        body
     }
 
     async fn ask<T: Serialize, A: DeserializeOwned>(
@@ -225,16 +158,17 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        let range = AppendedRange::of(&rpc);
         let body = self.append_body(rpc);
-        self.ask(self.purpose, Call::Append, &body, DISK_RPC_TIMEOUT).await
+        range.result(self.ask(self.purpose, Call::Append, &body, DISK_RPC_TIMEOUT).await?)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -259,7 +193,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let vote = pin!(self.ask(LinkPurpose::Election, Call::Vote, &rpc, DISK_RPC_TIMEOUT));
+        let body = VoteBody::from(rpc);
+        let vote = pin!(self.ask(LinkPurpose::Election, Call::Vote, &body, DISK_RPC_TIMEOUT));
         match select(vote, pin!(self.await_slow_vote())).await {
             Either::Left((vote, _)) => vote,
             Either::Right(((), vote)) => vote.await,
@@ -276,8 +211,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
             self.link(purpose).connect();
         }
         let _question = self.elections.track_pre_vote(self.target);
-        self.ask(LinkPurpose::Election, Call::PreVote, &rpc, QUICK_RPC_TIMEOUT)
-            .await
+        self.ask(
+            LinkPurpose::Election,
+            Call::PreVote,
+            &VoteBody::from(rpc),
+            QUICK_RPC_TIMEOUT,
+        )
+        .await
     }
 
     async fn full_snapshot(
@@ -365,9 +305,29 @@ struct AppendPipeline<'a, S> {
     broken: bool,
 }
 
-struct InFlightAppend {
+/// The entries of an append: those after `prev`, up to `last`.
+#[derive(Clone, Copy)]
+struct AppendedRange {
     prev: Option<LogId>,
     last: Option<LogId>,
+}
+
+impl AppendedRange {
+    fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        Self {
+            prev: request.prev_log_id,
+            last: request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id),
+        }
+    }
+
+    fn result(self, reply: AppendReply) -> Result<AppendResult<TypeConfig>, RpcError> {
+        let result = reply.into_result(self.prev, self.last);
+        result.ok_or_else(|| unreachable("a conflict before the first entry"))
+    }
+}
+
+struct InFlightAppend {
+    range: AppendedRange,
     answer: PendingPeerReply,
     overdue: Pin<Box<Sleep>>,
 }
@@ -375,7 +335,7 @@ struct InFlightAppend {
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendPipeline<'_, S> {
     /// Returns the reply to the oldest append, or `None` when all are answered and the input has
     /// ended.
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         loop {
             let room = self.sent.len() < APPENDS_MAX;
             match (self.input.as_mut().filter(|_| room), self.sent.front_mut()) {
@@ -412,27 +372,22 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendPipeline<
         };
         let network = &self.network;
         let link = network.link(network.purpose);
-        let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
-        let prev = request.prev_log_id;
+        let range = AppendedRange::of(&request);
         let body = network.append_body(request);
         self.sent.push_back(InFlightAppend {
-            prev,
-            last,
+            range,
             answer: link.start(Call::Append, encode(&body)).await,
             overdue: Box::pin(tokio::time::sleep(DISK_RPC_TIMEOUT)),
         });
     }
 
-    fn land(&mut self, answer: Result<Bytes, CallError>) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    fn land(&mut self, answer: Result<Bytes, CallError>) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         let sent = self.sent.pop_front()?;
-        let response = answer.map_err(unreachable).and_then(|body| {
-            let response: AppendEntriesResponse<TypeConfig> = decode(&body).map_err(unreachable)?;
-            if response.is_conflict() && sent.prev.is_none() {
-                return Err(unreachable("a conflict before the first entry"));
-            }
-            Ok(response.into_stream_result(sent.prev, sent.last))
-        });
-        self.broken = !matches!(&response, Ok(Ok(matched)) if *matched == sent.last);
+        let reply = answer
+            .map_err(unreachable)
+            .and_then(|body| decode(&body).map_err(unreachable));
+        let response = reply.and_then(|reply| sent.range.result(reply));
+        self.broken = !matches!(&response, Ok(Ok(matched)) if *matched == sent.range.last);
         Some(response)
     }
 }
@@ -454,6 +409,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
+    use crate::consensus::types::LogEntry;
 
     #[test]
     fn an_append_with_and_without_the_majority_is_read_by_either_side() {

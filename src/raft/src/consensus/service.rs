@@ -14,17 +14,15 @@ use cfgserver_model::{NodeId, RequestedBy, Revision};
 use cfgserver_state::Command;
 use futures_util::future::{Either, select};
 use openraft::entry::RaftEntry;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::leader_api::NodeFailure;
-use super::network::{AppendBody, SnapshotChunk, TransferBody, digest};
 use super::records::{decode, encode};
 use super::shared::ConsensusCore;
 use super::types::{LogEntry, LogId, Snapshot, TypeConfig, Vote};
+use super::wire::{AppendBody, AppendReply, SnapshotChunk, TransferBody, VoteBody, digest};
 use crate::peers::{Call, Caller, LinkPurpose, PeerReplyFuture, PeerService};
 
 /// Maximum size of an incoming snapshot, far above any fleet's state.
@@ -117,18 +115,20 @@ impl ConsensusCore {
         match call {
             Call::Append => self.appended(&body).await,
             Call::Vote => {
-                let request: VoteRequest<TypeConfig> = decode(&body).map_err(told)?;
+                let body: VoteBody = decode(&body).map_err(told)?;
                 self.connect_to_candidate(caller.id);
                 // A leader that hands over does not rely on its lease any more.
-                if !request.leadership_transfer {
+                if !body.leadership_transfer {
                     self.elections.await_old_lease_expiry(self.clock).await;
                 }
+                let request = body.into_request(self.metrics().vote);
                 let response = self.raft.vote(request).await.map_err(told)?;
                 Ok(encode(&response))
             }
             Call::PreVote => {
                 self.elections.await_old_lease_expiry(self.clock).await;
-                let request: VoteRequest<TypeConfig> = decode(&body).map_err(told)?;
+                let body: VoteBody = decode(&body).map_err(told)?;
+                let request = body.into_request(self.metrics().vote);
                 let last = request.last_log_id;
                 let mut response = self.raft.pre_vote(request).await.map_err(told)?;
                 // If the caller has more of the log, it refuses this node: then the caller must not wait.
@@ -183,7 +183,7 @@ impl ConsensusCore {
             }
             self.answer_entries(request).await?
         };
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, AppendReply::HigherVote(_)) {
             self.heard_leader(&vote, committed.as_ref());
             if let Some(age_ms) = majority_ms {
                 self.contacts.heard_majority(self.clock.now().minus(age_ms));
@@ -192,34 +192,33 @@ impl ConsensusCore {
         Ok(encode(&response))
     }
 
+    async fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendReply, RpcErrorText> {
+        let result = self.raft.append_entries(request).await;
+        result.map(AppendReply::from).map_err(told)
+    }
+
     /// Answers a heartbeat without waiting for earlier entries to be flushed. openraft would wait,
     /// and with a slow disk the leader would lose its lease, which only requires that the heartbeat
     /// was handled. openraft's core handles requests in order, so it was handled once a later query
     /// shows that this node still follows that leader.
-    async fn answer_heartbeat(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcErrorText> {
+    async fn answer_heartbeat(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendReply, RpcErrorText> {
         let vote = request.vote;
         let follows = async {
             tokio::time::sleep(SLOW_HEARTBEAT).await;
             self.raft.with_raft_state(move |state| *state.vote_ref() == vote).await
         };
-        let answer = pin!(self.raft.append_entries(request));
+        let answer = pin!(self.append(request));
         match select(answer, pin!(follows)).await {
-            Either::Left((response, _)) => response.map_err(told),
-            Either::Right((Ok(true), _)) => Ok(AppendEntriesResponse::Success),
-            Either::Right((_, answer)) => answer.await.map_err(told),
+            Either::Left((response, _)) => response,
+            Either::Right((Ok(true), _)) => Ok(AppendReply::Success),
+            Either::Right((_, answer)) => answer.await,
         }
     }
 
     /// Handles an append. A new leader's first entry is answered before it is flushed, as a partial
     /// success up to what this node already had. openraft's leader sends nothing else until that
     /// reply, so with a slow disk all later entries would miss the first sync.
-    async fn answer_entries(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcErrorText> {
+    async fn answer_entries(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendReply, RpcErrorText> {
         let (vote, prev) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(RaftEntry::log_id);
         let had = self.metrics().local_committed;
@@ -227,7 +226,7 @@ impl ConsensusCore {
             && had.is_some_and(|had| had.leader_id.term < vote.leader_id.term && Some(had) >= prev && Some(had) < last)
             && had.is_some_and(|had| self.durable.has(had.index));
         if !begins_term || !self.contacts.may_answer_early(vote.leader_id.term) {
-            return self.raft.append_entries(request).await.map_err(told);
+            return self.append(request).await;
         }
         let taken = async {
             tokio::time::sleep(SLOW_HEARTBEAT).await;
@@ -237,11 +236,11 @@ impl ConsensusCore {
             };
             self.raft.with_raft_state(holds).await
         };
-        let answer = pin!(self.raft.append_entries(request));
+        let answer = pin!(self.append(request));
         match select(answer, pin!(taken)).await {
-            Either::Left((response, _)) => response.map_err(told),
-            Either::Right((Ok(true), _)) => Ok(AppendEntriesResponse::PartialSuccess(had)),
-            Either::Right((_, answer)) => answer.await.map_err(told),
+            Either::Left((response, _)) => response,
+            Either::Right((Ok(true), _)) => Ok(AppendReply::PartialSuccess(had)),
+            Either::Right((_, answer)) => answer.await,
         }
     }
 

@@ -1,12 +1,75 @@
 //! Deterministic tasks, randomness and wake order for openraft on a simulated host.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
-use cfgserver_io::testing::host::Host;
-pub(super) use cfgserver_io::testing::host::on_current_host;
+use cfgserver_io::testing::host::{Host, on_current_host};
 use cfgserver_io::watch;
+use openraft::async_runtime::AsyncRuntime;
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
-use openraft::{OptionalSend, OptionalSync};
+use openraft::impls::TokioRuntime;
+use openraft::{OptionalSend, OptionalSync, TokioInstant};
+
+/// openraft's source of tasks, time and randomness.
+#[derive(Debug)]
+pub(crate) struct SimulatedRuntime(TokioRuntime);
+
+impl AsyncRuntime for SimulatedRuntime {
+    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
+    type Instant = TokioInstant;
+    type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = SimulatedHostRng;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = SimulatedHostWatch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        TokioRuntime::spawn(on_current_host(future))
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        TokioRuntime::sleep(duration)
+    }
+
+    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
+        TokioRuntime::sleep_until(deadline)
+    }
+
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout(duration, future)
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout_at(deadline, future)
+    }
+
+    fn is_panic(join_error: &Self::JoinError) -> bool {
+        TokioRuntime::is_panic(join_error)
+    }
+
+    fn thread_rng() -> Self::ThreadLocalRng {
+        SimulatedHostRng
+    }
+
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F, T>(&mut self, future: F) -> T
+    where
+        F: Future<Output = T>,
+    {
+        self.0.block_on(future)
+    }
+}
 
 pub(crate) struct SimulatedHostRng;
 
@@ -27,10 +90,6 @@ impl rand::TryRng for SimulatedHostRng {
         }
         Ok(())
     }
-}
-
-pub(super) fn chance() -> SimulatedHostRng {
-    SimulatedHostRng
 }
 
 /// openraft's watch channels, implemented with [`cfgserver_io::watch`].

@@ -5,7 +5,10 @@ use cfgserver_model::{Node, NodeId, Term};
 use openraft::impls::leader_id_std;
 use openraft::type_config::alias;
 
-use super::runtime::RaftRuntime;
+#[cfg(feature = "sim")]
+type RaftRuntime = super::simulated::SimulatedRuntime;
+#[cfg(not(feature = "sim"))]
+type RaftRuntime = openraft::impls::TokioRuntime;
 
 openraft::declare_raft_types!(
     /// The types of this cluster's Raft. One leader per term, so a term names a leader.
