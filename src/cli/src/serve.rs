@@ -28,11 +28,17 @@ const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const FULL_DISK_LOG_MS: DurationMs = 60_000;
 /// Interval at which a starting node checks whether it serves lookups yet.
 const READY_TICK: Duration = Duration::from_millis(20);
+/// Maximum number of threads for the leader's work and housekeeping. Clients, probes and Raft have
+/// their own.
+const WORKERS_MAX: usize = 4;
 
 /// Runs a node; returns the exit code.
 pub(super) fn serve(config: &ServeConfig) -> u8 {
     let mut runtime = runtime::Builder::new_multi_thread();
-    runtime.thread_name("cfgserver");
+    let workers = std::thread::available_parallelism().map_or(1, usize::from);
+    runtime
+        .worker_threads(workers.min(WORKERS_MAX))
+        .thread_name("cfgserver");
     let serving = serve_until_stopped(config);
     run_on(&mut runtime, config.log_level, config.log_format, serving)
 }

@@ -28,7 +28,7 @@ use cfgserver_model::DurationMs;
 pub use connection::{ConnectionFailure, ConnectionFailureKind, ConnectionSlot, ProbeRequest};
 pub use group_context::{GroupContext, Suspicion};
 pub use instance::{InstanceProbe, ProbeAction, ProbeEvent, ProbeLogEntry, ProbeTurn};
-pub use node_health::{NodeHealth, TICK_MS};
+pub use node_health::NodeHealth;
 pub use roster::{Roster, RosterChange};
 pub use schedule::ProbePhase;
 pub use sighting_builder::SightingChange;

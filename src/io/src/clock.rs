@@ -75,6 +75,12 @@ impl Clock {
         tokio::time::sleep_until(self.base + offset).await;
     }
 
+    /// Sleeps until the next multiple of `period`. Periodic tasks that use it share their wake-ups.
+    pub async fn sleep_until_tick(&self, period: Duration) {
+        self.sleep_until(self.now().next_multiple_of(period.as_millis() as DurationMs))
+            .await;
+    }
+
     const HEAD_START_MS: u64 = 3_600_000;
 }
 

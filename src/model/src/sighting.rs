@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AofState, DurationMs, Epoch, GroupId, HostName, Instant, Lineage, LoadedKeys, RunId, ServerRelease,
-    StreamHistory, WriteRefusal,
+    Address, AofState, DurationMs, Epoch, GroupId, HostName, InfoText, Instant, Lineage, LoadedKeys, RunId,
+    ServerRelease, StreamHistory, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -294,8 +294,8 @@ pub struct Sighting {
     pub last_info_at: Option<Instant>,
     /// Earlier replication offsets of the instance while it was a primary, and its key counts.
     pub offset_history: Arc<StreamHistory>,
-    /// The text of the last INFO, truncated to [`Sighting::INFO_BYTES_MAX`].
-    pub raw_info: Option<Arc<[u8]>>,
+    /// The text of the last INFO.
+    pub raw_info: Option<InfoText>,
     /// Reasons why the instance rejects writes, if it reports that it is a primary.
     pub write_refusals: Vec<WriteRefusal>,
     /// When the reported role last changed.
@@ -308,8 +308,10 @@ impl Sighting {
     /// Message that explains why nothing is known about a [`locked_out`](Self::locked_out) instance.
     pub const LOCKED: &str = "refuses the login of the nodes, or has too many clients";
 
-    /// Maximum stored size of an INFO reply. Redis sends about 5 KB.
-    pub const INFO_BYTES_MAX: usize = 16 << 10;
+    /// Returns the text of the last INFO, for the fields that are not parsed. Empty if there is none.
+    pub fn info_text(&self) -> Vec<u8> {
+        self.raw_info.as_ref().map(InfoText::to_bytes).unwrap_or_default()
+    }
 
     /// Returns the error of an instance that answers PING but has never returned a usable INFO.
     /// Nothing is known about such an instance, not even a primary's replicas.

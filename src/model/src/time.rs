@@ -58,6 +58,14 @@ impl ClockReading {
 pub struct Instant(pub u64);
 
 impl Instant {
+    /// Returns the first later instant that is a multiple of `period_ms`. Timers that are aligned
+    /// like this share their wake-ups.
+    #[must_use]
+    pub fn next_multiple_of(self, period_ms: DurationMs) -> Self {
+        let period_ms = period_ms.max(1);
+        self.plus(period_ms - self.0 % period_ms)
+    }
+
     /// This instant minus `ms` milliseconds; never before 0.
     pub fn minus(self, ms: DurationMs) -> Self {
         Self(self.0.saturating_sub(ms))

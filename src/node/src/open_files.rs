@@ -89,6 +89,7 @@ impl FdBudget {
     /// Keeps adjusting the client connection limit to the number of instances while the node runs.
     pub async fn track_fleet_size(&mut self, node: &Node) -> Infallible {
         let (board, connection_limit) = (node.board(), node.connection_limit());
+        let mut revision = board.watch_revision();
         let mut counted = None;
         loop {
             let state = board.state();
@@ -102,6 +103,8 @@ impl FdBudget {
             }
             drop(state);
             tokio::time::sleep(COUNT_EVERY).await;
+            // The sender lives in the board.
+            _ = revision.changed().await;
         }
     }
 

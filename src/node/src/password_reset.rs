@@ -124,9 +124,9 @@ pub fn reset_password(
 
 /// Polls the data directory for password reset requests and executes them while the node runs.
 pub async fn serve_requests(node: &Node, dir: &Path) -> Infallible {
-    let clock = Clock::start();
+    let clock = node.clock();
     loop {
-        tokio::time::sleep(REQUEST_POLL_INTERVAL).await;
+        clock.sleep_until_tick(REQUEST_POLL_INTERVAL).await;
         let place = dir.to_owned();
         // On a thread of its own: a disk that hangs must not keep the node from stopping.
         let taken = tokio::task::spawn_blocking(move || take::<PasswordResetRequest>(&place, REQUEST)).await;

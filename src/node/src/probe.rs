@@ -27,7 +27,7 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::{lock, watch};
 use cfgserver_leader::messages::{RaftRole, WriteError};
-use cfgserver_model::{Address, Event, Histogram, Instant, MyId, NodeId, Term};
+use cfgserver_model::{Address, Event, Histogram, InfoLayouts, Instant, MyId, NodeId, Term};
 use cfgserver_redis::ConnectionLender;
 use cfgserver_state::State;
 use connection::HANDSHAKES_MAX;
@@ -77,6 +77,8 @@ pub struct Probe {
 /// How long the probe thread lets replies accumulate. Thousands would otherwise arrive one by one,
 /// microseconds apart.
 const BATCH_DELAY: Duration = Duration::from_millis(1);
+/// With fewer instances, replies rarely arrive together, and the delay would only add wake-ups.
+const BATCH_FROM_TASKS: usize = 200;
 
 struct ProbeState {
     /// The dedicated thread for all probes: requests that are due together are sent before the
@@ -93,6 +95,7 @@ struct ProbeState {
     /// A generation counter and the client name for probe connections.
     link_name: Mutex<(u64, Arc<str>)>,
     health: Mutex<NodeHealth>,
+    info_layouts: Mutex<InfoLayouts>,
     changes: ChangedVoteGroups,
     /// Scratch buffer, empty between steps and kept to reuse its allocation.
     actions: Mutex<Vec<ProbeAction>>,
@@ -122,6 +125,7 @@ impl ProbeState {
             settings: &self.settings,
             runtime_settings: &self.board.runtime_settings(),
             health: &mut lock(&self.health),
+            info_layouts: &mut lock(&self.info_layouts),
             is_leader: self.board.status().role == RaftRole::Leader && self.board.state().may_send_orders(),
             name_version: lock(&self.link_name).0,
             is_borrowing,
@@ -137,13 +141,14 @@ impl Probe {
     /// Fails if the system is out of threads or file descriptors.
     pub fn start(parts: ProbeParts) -> io::Result<Self> {
         let shared = Arc::new(ProbeState {
-            runtime: Runtime::start_batching("cfgserver-probe", BATCH_DELAY)?,
+            runtime: Runtime::start_batching("cfgserver-probe", BATCH_DELAY, BATCH_FROM_TASKS)?,
             link_name: Mutex::new((
                 0,
                 parts.board.state().own_cluster().side.probe_name(&parts.my_id).into(),
             )),
             my_id: parts.my_id,
             health: Mutex::new(NodeHealth::new(parts.settings.stall_ms, parts.clock.now())),
+            info_layouts: Mutex::default(),
             changes: ChangedVoteGroups::default(),
             actions: Mutex::default(),
             board: parts.board,

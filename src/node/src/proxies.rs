@@ -86,7 +86,7 @@ pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(REPORT_INTERVAL) => {}
+            () = clock.sleep_until_tick(REPORT_INTERVAL) => {}
         }
     }
 }
@@ -95,7 +95,7 @@ pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node
 pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
     let mut is_faulty = false;
     loop {
-        tokio::time::sleep(REPORT_INTERVAL).await;
+        clock.sleep_until_tick(REPORT_INTERVAL).await;
         let Some(proxies) = lock(&board.known_proxies).take_unsaved(clock.now()) else {
             continue;
         };

@@ -62,6 +62,7 @@ pub struct NodeParts {
 
 /// A running cfgserver node: Raft, the services and the server.
 pub struct Node {
+    clock: Clock,
     tasks: Tasks,
     board: Arc<Board>,
     handle: RaftHandle,
@@ -235,11 +236,16 @@ impl Node {
             version = env!("CARGO_PKG_VERSION"), "serving"
         );
         Ok(Self {
+            clock,
             tasks,
             board,
             handle,
             server,
         })
+    }
+
+    pub fn clock(&self) -> Clock {
+        self.clock
     }
 
     pub fn board(&self) -> &Arc<Board> {

@@ -1,14 +1,13 @@
 //! Publishes this node's status on the board, and events when peers go down or come back.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_leader::messages::{NodeStatus, PeerStatus};
-use cfgserver_model::{Event, EventKind, Group, InstanceRef, NodeId};
+use cfgserver_model::{DurationMs, Event, EventKind, Group, InstanceRef, NodeId};
 use cfgserver_raft::consensus::RaftHandle;
 use cfgserver_state::State;
 use tracing::{info, warn};
@@ -18,10 +17,13 @@ use crate::board::Board;
 use crate::events::EventHub;
 use crate::probe::Probe;
 
-/// How often the status is updated. A change of leadership updates it at once.
-const STATUS_EVERY: Duration = Duration::from_millis(50);
+/// Interval between updates while the state changes, or the node is starting or cut off.
+const BUSY_INTERVAL_MS: DurationMs = 50;
+/// Interval between updates otherwise. A new leader or state, and the loss of contact, update the
+/// status at once.
+const IDLE_INTERVAL_MS: DurationMs = 250;
 
-/// The task that periodically refreshes the node status on the board.
+/// The task that refreshes the node status on the board.
 pub(super) struct StatusUpdater {
     pub(super) board: Arc<Board>,
     pub(super) handle: RaftHandle,
@@ -41,9 +43,13 @@ impl StatusUpdater {
     pub(super) async fn run(self) {
         let stopping = self.tasks.stopping();
         let mut leadership = self.handle.leadership();
+        let mut revisions = self.board.watch_revision();
+        let mut revision = None;
         loop {
+            let has_new_state = revision.replace(*revisions.borrow_and_update()) != revision;
             let before = self.board.status();
-            let cut_off = !self.handle.in_contact();
+            let contact_left_ms = self.handle.contact_left_ms();
+            let cut_off = contact_left_ms == 0;
             let refuses = cut_off && self.policy == ReadPolicy::Contact;
             // A starting node has no contact yet: the time counts from when it has caught up.
             let since = before.out_of_contact.filter(|_| before.ready);
@@ -58,13 +64,20 @@ impl StatusUpdater {
                 out_of_contact: refuses.then(|| since.unwrap_or_else(|| self.clock.now())),
                 ..raft
             };
+            let is_busy = has_new_state || cut_off || !status.ready || !status.knows_peers();
+            let now = self.clock.now();
+            let due = match is_busy {
+                true => now.plus(BUSY_INTERVAL_MS),
+                false => now.next_multiple_of(IDLE_INTERVAL_MS).min(now.plus(contact_left_ms)),
+            };
             self.board.set_status(status);
             // Published after the board is updated, so that subscribers see the new state.
             self.publish_peer_changes(&before.peers);
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,
-                () = tokio::time::sleep(STATUS_EVERY) => {}
+                () = self.clock.sleep_until(due) => {}
+                _ = revisions.changed(), if !is_busy => {}
                 changed = leadership.changed() => if changed.is_err() { return },
             }
         }

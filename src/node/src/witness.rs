@@ -19,7 +19,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Periodically reports unreachable Redis Cluster primaries to the leader, until the node stops.
 pub(super) async fn report_unreachable_primaries(board: Arc<Board>, handle: RaftHandle, node: NodeId, clock: Clock) {
     loop {
-        tokio::time::sleep(REPORT_INTERVAL).await;
+        clock.sleep_until_tick(REPORT_INTERVAL).await;
         let state = board.state();
         let is_seen = |name| lock(&board.redis_clusters).snapshot(name).is_some();
         // A report without a Redis Cluster would say that all its primaries answer.

@@ -288,6 +288,7 @@ impl Node {
         }
         let mut actions = std::mem::take(&mut probes.actions);
         let mut turn = ProbeTurn {
+            info_layouts: &mut Default::default(),
             now,
             settings: &probes.settings,
             runtime_settings: &probes.runtime_settings,

@@ -218,7 +218,9 @@ pub(super) fn info_cache(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
 fn cached_info(view: &View<'_>, sighting: Option<Sighting>) -> Reply {
     let sighting = sighting.unwrap_or_default();
     let age_ms = sighting.last_info_at.map_or(0, |at| view.now.since(at));
-    let info = sighting.raw_info.map_or(Reply::Null, Reply::bulk);
+    let info = sighting
+        .raw_info
+        .map_or(Reply::Null, |text| Reply::bulk(text.to_bytes()));
     Reply::Array(vec![Reply::Integer(i64::try_from(age_ms).unwrap_or(i64::MAX)), info])
 }
 

@@ -236,11 +236,10 @@ fn state(sighting: &Sighting) -> InstanceState {
 /// Infers partition behavior from INFO: Redis reports `min_slaves_good_slaves` only while it
 /// requires good replicas.
 fn isolated(primary: Option<&Sighting>) -> IsolatedPrimary {
-    let Some(info) = primary.and_then(|sighting| sighting.raw_info.as_deref()) else {
+    let Some(info) = primary.and_then(|sighting| sighting.last_info.as_ref()) else {
         return IsolatedPrimary::Unknown;
     };
-    let mut lines = info.split(|byte| *byte == b'\n');
-    if lines.any(|line| line.starts_with(b"min_slaves_good_slaves:")) {
+    if info.needs_replicas {
         IsolatedPrimary::RefusesWrites
     } else {
         IsolatedPrimary::TakesWrites

@@ -76,6 +76,10 @@ impl Voter {
         at_once
     }
 
+    pub fn has_down_vote(&self) -> bool {
+        self.votes.values().any(|vote| vote.verdict == VoteVerdict::Down)
+    }
+
     /// Makes the next report a full one, for the new leader.
     pub fn leadership_changed(&mut self) {
         self.whole = true;

@@ -48,6 +48,15 @@ impl StallDetector {
         self.stall_ms = stall_ms;
     }
 
+    pub fn threshold_ms(&self) -> DurationMs {
+        self.stall_ms
+    }
+
+    /// Changes the interval within which the next tick is due.
+    pub fn set_tick_ms(&mut self, tick_ms: DurationMs) {
+        self.tick_ms = tick_ms;
+    }
+
     /// Records that the node runs. Returns the stall that ends now, if there is one.
     pub fn tick(&mut self, now: Instant) -> Option<Stall> {
         let due = self.ticked_at.plus(self.tick_ms);

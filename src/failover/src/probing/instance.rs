@@ -11,8 +11,8 @@ use std::sync::Arc;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
 use cfgserver_model::{
-    Address, AofState, DurationMs, Event, Group, GroupConfig, GroupMode, InstanceInfo, Instant, LinkState, Role,
-    Sighting, Verdict,
+    Address, AofState, DurationMs, Event, Group, GroupConfig, GroupMode, InfoLayouts, InstanceInfo, Instant, LinkState,
+    Role, Sighting, Verdict,
 };
 use cfgserver_state::foreign_sentinels::SentinelHello;
 
@@ -75,6 +75,8 @@ pub struct ProbeTurn<'a> {
     pub runtime_settings: &'a Arc<RuntimeSettings>,
     /// This node's stalls, which do not count against the instance.
     pub health: &'a mut NodeHealth,
+    /// Shared by the probes of a node.
+    pub info_layouts: &'a mut InfoLayouts,
     /// Whether this node is the leader. Only the leader sends orders.
     pub is_leader: bool,
     /// The current version of the client name. Connections are renamed when it changes.
@@ -558,7 +560,7 @@ impl InstanceProbe {
             info = Arc::new(InstanceInfo::clone(&info).as_recorded_primary());
         }
         let seen = self.detector.on_info(&info, turn.now);
-        self.sighting.on_info(info, text, turn.now);
+        self.sighting.on_info(info, text, turn.info_layouts, turn.now);
         let events = info_events(&self.context.group, self.address, seen);
         turn.actions.extend(events.map(ProbeAction::Announce));
     }

@@ -6,8 +6,8 @@ use cfgserver_model::{DurationMs, Event, EventKind, Histogram, Instant};
 
 use crate::detection::{Stall, StallDetector};
 
-/// How often [`NodeHealth::tick`] is called.
-pub const TICK_MS: DurationMs = 50;
+/// Intervals at which [`NodeHealth::tick`] may be called.
+const TICKS_MS: [DurationMs; 3] = [50, 125, 250];
 /// How long a stall is shown after it ended.
 const SHOWN_MS: DurationMs = 2_000;
 /// Minimum interval between log lines about local connection errors, which affect all instances at
@@ -30,7 +30,7 @@ impl NodeHealth {
     /// Creates the state of a healthy node. A pause longer than `stall_ms` is a stall.
     pub fn new(stall_ms: DurationMs, now: Instant) -> Self {
         Self {
-            stalls: StallDetector::new(TICK_MS, stall_ms, now),
+            stalls: StallDetector::new(TICKS_MS[0], stall_ms, now),
             returned: 0,
             tilted: false,
             own_want_logged_at: None,
@@ -51,6 +51,15 @@ impl NodeHealth {
         let event = (entered != self.tilted).then(|| Event::local(None, EventKind::Tilt { entered }));
         self.tilted = entered;
         (stalls, event)
+    }
+
+    /// Returns when the next tick is due. Up to one interval of a stall goes unnoticed, so the
+    /// interval is at most a twentieth of the shortest down-after, and half of the stall threshold.
+    pub fn schedule_tick(&mut self, shortest_down_after_ms: DurationMs, now: Instant) -> Instant {
+        let limit_ms = (shortest_down_after_ms / 20).min(self.stalls.threshold_ms() / 2);
+        let tick_ms = TICKS_MS.into_iter().rfind(|ms| *ms <= limit_ms).unwrap_or(TICKS_MS[0]);
+        self.stalls.set_tick_ms(tick_ms);
+        now.next_multiple_of(tick_ms)
     }
 
     /// Returns the stalls after the first `seen` ones, and advances `seen`. Every probe calls this
@@ -119,6 +128,22 @@ mod tests {
             assert_eq!(tilts(&mut health, &settings, now), (0, None));
         }
         assert_eq!(tilts(&mut health, &settings, 14_000), (0, Some(false)));
+    }
+
+    #[test]
+    fn ticks_are_rare_unless_a_short_pause_matters() {
+        let next_tick = |stall_ms, down_after_ms| {
+            let mut health = NodeHealth::new(stall_ms, Instant(10_000));
+            let due = health.schedule_tick(down_after_ms, Instant(10_000));
+            let late = due.plus(stall_ms);
+            assert_eq!(tilts(&mut health, &RuntimeSettings::default(), late.0), (0, None));
+            due.since(Instant(10_000))
+        };
+        assert_eq!(next_tick(500, 30_000), 250);
+        assert_eq!(next_tick(500, 3_000), 125);
+        assert_eq!(next_tick(500, 1_000), 50);
+        assert_eq!(next_tick(100, 30_000), 50);
+        assert_eq!(next_tick(500, 100), 50);
     }
 
     #[test]

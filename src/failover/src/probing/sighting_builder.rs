@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, Event, EventKind, Group, InstanceInfo, InstanceRef, Instant, LinkState, Role, Sighting, Verdict,
+    Address, Event, EventKind, Group, InfoLayouts, InstanceInfo, InstanceRef, Instant, LinkState, Role, Sighting,
+    Verdict,
 };
 
 use crate::detection::{DownCause, FailureDetector, InfoChanges, WriteRefusalDetector};
@@ -150,7 +151,7 @@ impl SightingBuilder {
     }
 
     /// Records an INFO reply. `text` is the raw reply.
-    pub(super) fn on_info(&mut self, info: Arc<InstanceInfo>, text: &[u8], now: Instant) {
+    pub(super) fn on_info(&mut self, info: Arc<InstanceInfo>, text: &[u8], layouts: &mut InfoLayouts, now: Instant) {
         self.info_error("");
         if info.role == Role::Replica {
             self.write_refusals.reset();
@@ -161,8 +162,7 @@ impl SightingBuilder {
         if self.sighting.offset_history.needs_sample(&info, now) {
             Arc::make_mut(&mut self.sighting.offset_history).record(&info, now);
         }
-        let kept = &text[..text.len().min(Sighting::INFO_BYTES_MAX)];
-        self.sighting.raw_info = Some(kept.into());
+        self.sighting.raw_info = Some(layouts.store(text));
         self.sighting.last_info = Some(info);
         self.sighting.last_info_at = Some(now);
         self.changed = true;

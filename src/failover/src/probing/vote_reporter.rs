@@ -12,8 +12,10 @@ use cfgserver_state::State;
 use crate::detection::{Tally, Vote, VoteAck, VoteReport, Voter};
 use crate::planner::{self, PlannerInput};
 
-/// Longest time without a report: several fit into the time after which votes expire.
+/// Longest time without a report while a primary is down, or after a report has failed.
 const REFRESH_MS: DurationMs = 100;
+/// Longest time without a report otherwise: three fit into the time after which votes expire.
+const IDLE_REFRESH_MS: DurationMs = 500;
 /// Timeout for the leader's reply to a report.
 pub const REPORT_TIMEOUT_MS: DurationMs = 1_000;
 
@@ -96,6 +98,8 @@ impl VoteReporter {
         self.awaits_answer = false;
         if self.votes.on_ack(ack) {
             self.due = now;
+        } else if ack == Some(&VoteAck::Taken) && self.seekers.is_empty() && !self.votes.has_down_vote() {
+            self.due = self.due.minus(REFRESH_MS).next_multiple_of(IDLE_REFRESH_MS);
         }
     }
 }
@@ -152,7 +156,7 @@ mod tests {
         reporter.on_ack(Some(&VoteAck::Taken), NOW.plus(20));
         assert_eq!(
             reporter.due(),
-            Some(NOW.plus(REFRESH_MS)),
+            Some(NOW.plus(IDLE_REFRESH_MS)),
             "counted from the report before"
         );
         assert!(reporter.reports_changes());

@@ -15,7 +15,7 @@ impl Runtime {
     }
 
     /// Returns the current runtime, which does not batch.
-    pub fn start_batching(name: &str, _pause: Duration) -> io::Result<Self> {
+    pub fn start_batching(name: &str, _pause: Duration, _from_tasks: usize) -> io::Result<Self> {
         Self::start(name)
     }
 

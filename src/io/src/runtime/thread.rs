@@ -25,11 +25,16 @@ impl Runtime {
         Self::build(name, &mut Builder::new_current_thread())
     }
 
-    /// Starts a runtime that batches wake-ups: when idle, it sleeps for `pause` before waiting for
-    /// events. All events in that interval share one wake-up and are delayed by at most `pause`.
-    pub fn start_batching(name: &str, pause: Duration) -> io::Result<Self> {
+    /// Starts a runtime that batches wake-ups while it has at least `from_tasks` tasks: when idle,
+    /// it sleeps for `pause` before waiting for events. All events in that interval share one
+    /// wake-up and are delayed by at most `pause`.
+    pub fn start_batching(name: &str, pause: Duration, from_tasks: usize) -> io::Result<Self> {
         let mut builder = Builder::new_current_thread();
-        builder.on_thread_park(move || thread::sleep(pause));
+        builder.on_thread_park(move || {
+            if Handle::current().metrics().num_alive_tasks() >= from_tasks {
+                thread::sleep(pause);
+            }
+        });
         Self::build(name, &mut builder)
     }
 

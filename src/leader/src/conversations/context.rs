@@ -50,6 +50,11 @@ pub trait LeaderContext: Send + Sync {
     fn now(&self) -> Instant;
     fn times(&self) -> ClockReading;
     fn sleep(&self, time: Duration) -> BoxFuture<'static, ()>;
+    /// Waits while the state has this revision and this node leads this term, until `deadline` at
+    /// the latest. May return earlier.
+    fn wait_for_change(&self, _seen: (Revision, Term), _deadline: Instant) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     fn links(&self) -> &dyn OrderLinks;
     /// Resolves a host name to its IP addresses.

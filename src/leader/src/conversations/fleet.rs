@@ -9,8 +9,8 @@ use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::needs_upgrade;
 use cfgserver_model::resp::{self, Reply};
 use cfgserver_model::{
-    Address, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo, InstanceInfo, RedisClusterName,
-    RequestedBy, Term,
+    Address, DurationMs, Group, GroupConfig, GroupId, GroupName, InfoText, InstanceConnectInfo, InstanceInfo,
+    RedisClusterName, RequestedBy, Term,
 };
 use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, FleetChange, State};
@@ -244,7 +244,7 @@ async fn ask_cluster_nodes(
             info: info
                 .as_ref()
                 .and_then(Reply::as_text)
-                .map(|text| text.as_bytes().into()),
+                .map(|text| InfoText::new(text.as_bytes())),
             ..InstancePlanInfo::default()
         };
         (address, found)

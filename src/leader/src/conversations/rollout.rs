@@ -17,7 +17,7 @@ use crate::rollout::{
     DesiredSettings, ObservedSettings, RolloutEngine, RolloutStep, RolloutView, SettingsCache, desired_settings,
 };
 
-/// Interval between checks for a new rollout.
+/// Minimum interval between checks for a new rollout.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff after a failed commit.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
@@ -57,7 +57,10 @@ async fn take_turn(context: &dyn LeaderContext, term: Term, turns: &mut RolloutL
                 refresh_settings(context, due(DRIFT_MS), DRIFT_AT_ONCE).await;
                 turns.drift_at = context.now().plus(DRIFT_EVERY_MS);
             }
+            let revision = state.revision();
+            drop(state);
             context.sleep(POLL_INTERVAL).await;
+            context.wait_for_change((revision, term), turns.drift_at).await;
         }
         RolloutStep::Ask(age_max) => refresh_settings(context, due(age_max), MAX_CONCURRENT_QUERIES).await,
         RolloutStep::Note(news) => note(context, &mut turns.engine, news).await,

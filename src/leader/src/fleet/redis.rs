@@ -8,7 +8,7 @@ use cfgserver_model::redis_settings::{
     new_disruptions,
 };
 use cfgserver_model::text::{count, count_are, count_with_verb, shell};
-use cfgserver_model::{Address, Group, GroupName, RedisCluster, SettingOverrides, ValueChange};
+use cfgserver_model::{Address, Group, GroupName, InfoText, RedisCluster, SettingOverrides, ValueChange};
 use cfgserver_state::{RolloutOptions, SettingSource, State};
 
 use super::RefusalCode;
@@ -30,7 +30,7 @@ pub struct InstancePlanInfo {
     /// Used memory and memory limit, in bytes. A limit of 0 means unlimited.
     pub memory: Option<(u64, u64)>,
     /// The text of the instance's last INFO.
-    pub info: Option<Arc<[u8]>>,
+    pub info: Option<InfoText>,
     /// A foreign Sentinel that monitors the instance's group.
     pub foreign_sentinel: Option<Address>,
     /// Whether the instance must be upgraded before it can load its primary's data.
@@ -40,13 +40,13 @@ pub struct InstancePlanInfo {
 impl InstancePlanInfo {
     /// Returns the instance's restrictions under its current settings, and under `values`.
     fn stops(&self, seen: &ObservedSettings, values: &DesiredSettings) -> [BTreeSet<SettingDisruption>; 2] {
-        let info = self.info.as_deref().unwrap_or_default();
+        let info = self.info.as_ref().map(InfoText::to_bytes).unwrap_or_default();
         let present = |name: &str| seen.value(redis_settings::find(name)?.name).map(str::to_owned);
         let wanted = |name: &str| {
             let wanted = values.get(redis_settings::find(name)?.name);
             wanted.cloned().or_else(|| present(name))
         };
-        match info {
+        match info.as_slice() {
             [] => Default::default(),
             info => [disruptions(&present, info), disruptions(&wanted, info)],
         }

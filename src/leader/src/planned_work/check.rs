@@ -327,8 +327,8 @@ impl DrainCheck<'_> {
     /// Checks a next primary whose settings cannot be read. INFO shows whether
     /// `min-replicas-to-write` is set, but not its value.
     fn unread_settings(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
-        let info = seen.get(&next).and_then(|sighting| sighting.raw_info.as_deref());
-        let Some(good) = info.and_then(|info| info_field(info, "min_slaves_good_slaves")) else {
+        let info = seen.get(&next).map(Sighting::info_text).unwrap_or_default();
+        let Some(good) = info_field(&info, "min_slaves_good_slaves") else {
             return;
         };
         // It accepts writes with as many replicas as it has now.
@@ -367,9 +367,7 @@ impl DrainCheck<'_> {
     fn restart(&mut self, group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) {
         let sighting = seen.get(&address);
         let info = sighting.and_then(|sighting| sighting.last_info.as_ref());
-        let text = sighting
-            .and_then(|sighting| sighting.raw_info.as_deref())
-            .unwrap_or_default();
+        let text = sighting.map(Sighting::info_text).unwrap_or_default();
         self.plan.data_bytes += info.map_or(0, |info| info.memory.used);
         let why = match self.settings.get(&address) {
             None => "its settings cannot be read",
@@ -377,7 +375,7 @@ impl DrainCheck<'_> {
                 "uses an append-only file, which does not preserve the replication offset"
             }
             Some(settings) if !settings.saves => "saves no snapshots, which would preserve the replication offset",
-            Some(_) if info_field(text, "config_file") == Some("") => {
+            Some(_) if info_field(&text, "config_file") == Some("") => {
                 "has no configuration file, so it forgets its primary on restart"
             }
             Some(_) => return,

@@ -13,7 +13,7 @@ use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::rollout::SettingsCache;
 use cfgserver_model::{
-    Address, ClockReading, GroupId, HostName, Instant, NodeId, RequestedBy, Sighting, Sightings, Term,
+    Address, ClockReading, GroupId, HostName, Instant, NodeId, RequestedBy, Revision, Sighting, Sightings, Term,
 };
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::keepers::KeeperRegistry;
@@ -83,6 +83,18 @@ impl LeaderContext for LeaderState {
 
     fn sleep(&self, time: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(time))
+    }
+
+    fn wait_for_change(&self, (revision, term): (Revision, Term), deadline: Instant) -> BoxFuture<'_, ()> {
+        let (mut revisions, mut leadership) = (self.board.watch_revision(), self.proposals.leadership());
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = revisions.wait_for(|now| *now != revision) => {}
+                _ = leadership.wait_for(|now| !now.is_leader || now.term != term) => {}
+                () = self.clock.sleep_until(deadline) => {}
+            }
+        })
     }
 
     fn links(&self) -> &dyn OrderLinks {

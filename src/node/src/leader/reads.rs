@@ -23,7 +23,7 @@ pub(super) async fn run(shared: Arc<LeaderState>) {
         let mut watch = ReadReplicaTracker::default();
         while shared.term() == Some(term) {
             look(&shared, &mut watch).await;
-            tokio::time::sleep(POLL_INTERVAL).await;
+            shared.clock.sleep_until_tick(POLL_INTERVAL).await;
         }
     }
 }

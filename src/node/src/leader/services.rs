@@ -46,7 +46,7 @@ pub(super) async fn apply_fleets(
 /// Polls former primaries for clients that are still connected.
 pub(super) async fn watch_former_clients(shared: Arc<LeaderState>) {
     loop {
-        tokio::time::sleep(CLIENT_POLL_INTERVAL).await;
+        shared.clock.sleep_until_tick(CLIENT_POLL_INTERVAL).await;
         conversations::poll_former_clients(shared.as_ref()).await;
     }
 }

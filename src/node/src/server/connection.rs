@@ -54,31 +54,32 @@ const STEP_REQUESTS_MAX: usize = 128;
 /// subscribers share them.
 const SUBSCRIBER_BYTES_HIGH: usize = 16 << 10;
 
-pub(super) async fn serve(
+/// Returns the task that serves a connection.
+pub(super) fn serve(
     stream: Stream,
     listener_mode: ListenerMode,
     registration: Registration,
     shared: Arc<ServerState>,
-) {
+) -> impl Future<Output = ()> {
     let input = Input::new(shared.options.limits);
-    Connection::new(&stream, listener_mode, registration, input, shared)
-        .run(stream)
-        .await;
+    Connection::new(&stream, listener_mode, registration, input, shared).run(stream)
 }
 
-/// Serves a connection whose first request was read already.
-pub(super) async fn serve_from(
+/// Returns the task that serves a connection whose first request was read already.
+pub(super) fn serve_from(
     stream: Stream,
     listener_mode: ListenerMode,
     registration: Registration,
     (input, first): (Input, Request),
     shared: Arc<ServerState>,
-) {
+) -> impl Future<Output = ()> {
     let mut connection = Connection::new(&stream, listener_mode, registration, input, shared);
     connection.requests.push_back(first);
-    connection.run(stream).await;
+    connection.run(stream)
 }
 
+/// A task is as large as the largest state of its future, and has a copy of each argument. So the
+/// connection is boxed, and so are the futures that an idle connection does not wait for.
 struct Connection {
     shared: Arc<ServerState>,
     registration: Registration,
@@ -168,11 +169,11 @@ impl Connection {
         registration: Registration,
         input: Input,
         shared: Arc<ServerState>,
-    ) -> Self {
+    ) -> Box<Self> {
         let (peer, local) = (address_text(stream.peer_addr()), address_text(stream.local_addr()));
         trace!(target: "cfgserver::server", id = registration.id(), peer, "connected");
         let session = Session::new(listener_mode, registration.id(), peer, local, shared.clock.now());
-        Self {
+        let connection = Box::new(Self {
             shared,
             registration,
             session,
@@ -191,16 +192,13 @@ impl Connection {
             deferred_since: None,
             securing_since: None,
             phase: ClientConnectionPhase::Open,
-        }
-    }
-
-    async fn run(self, stream: Stream) {
-        self.update_listing();
-        self.run_here(stream).await;
+        });
+        connection.update_listing();
+        connection
     }
 
     /// Serves the connection on this thread, until it is closed, handed over or moved.
-    async fn run_here(mut self, stream: Stream) {
+    async fn run(mut self: Box<Self>, stream: Stream) {
         let shared = self.shared.clone();
         loop {
             match self.step(&stream, &shared) {
@@ -209,7 +207,7 @@ impl Connection {
                     tokio::task::yield_now().await;
                     continue;
                 }
-                Ok(AfterConnectionStep::HandOver(request)) => return self.hand_over(stream, request).await,
+                Ok(AfterConnectionStep::HandOver(request)) => return Box::pin(self.hand_over(stream, request)).await,
                 Ok(AfterConnectionStep::Move) => match shared.threads.for_subscriber() {
                     Some(thread) => return self.move_to(thread, stream),
                     None => continue,
@@ -225,14 +223,14 @@ impl Connection {
         if self.phase == ClientConnectionPhase::Reset {
             reset(stream);
         } else if self.phase == ClientConnectionPhase::Flushing {
-            close(&stream, &self.shared).await;
+            Box::pin(close(&stream, &self.shared)).await;
         }
         trace!(target: "cfgserver::server", id = self.registration.id(), "closed");
     }
 
-    fn move_to(self, thread: &Runtime, stream: Stream) {
+    fn move_to(self: Box<Self>, thread: &Runtime, stream: Stream) {
         let tasks = self.shared.tasks.clone();
-        let run = |stream| -> BoxFuture<'static, ()> { Box::pin(self.run_here(stream)) };
+        let run = |stream| -> BoxFuture<'static, ()> { Box::pin(self.run(stream)) };
         serve_on(thread, &tasks, "subscriber", stream, run);
     }
 
@@ -471,7 +469,7 @@ impl Connection {
     }
 
     /// Sends the remaining output and passes the connection to the peer transport. It still counts as a connection.
-    async fn hand_over(mut self, stream: Stream, request: Request) {
+    async fn hand_over(mut self: Box<Self>, stream: Stream, request: Request) {
         while !self.output.is_empty() {
             let writable = tokio::select! {
                 biased;
@@ -490,7 +488,7 @@ impl Connection {
             registration,
             input,
             ..
-        } = self;
+        } = *self;
         let serving = shared.peers.serve(stream, input.into_bytes(), request);
         shared.node_tasks.spawn("peer connection", async move {
             tokio::select! {
@@ -743,6 +741,19 @@ impl Connection {
             })
             .await;
         }
+        Box::pin(self.wait_while_busy(stream, reading, sends_events, deadline)).await
+    }
+
+    /// Waits for anything that can happen to a connection.
+    async fn wait_while_busy(
+        &mut self,
+        stream: &Stream,
+        reading: bool,
+        sends_events: bool,
+        deadline: Option<Instant>,
+    ) -> io::Result<ConnectionWakeup> {
+        let (open, has_received) = (self.phase == ClientConnectionPhase::Open, self.input.has_received());
+        let close_signal = self.registration.close_signal();
         tokio::select! {
             biased;
             () = close_signal.killed(), if self.phase != ClientConnectionPhase::Closed => Ok(ConnectionWakeup::Killed),

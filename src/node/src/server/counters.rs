@@ -132,7 +132,7 @@ pub(super) async fn sample(shared: Arc<ServerState>) {
         let (system, user) = cpu_us();
         counters.cpu_system_us.store(system, Relaxed);
         counters.cpu_user_us.store(user, Relaxed);
-        tokio::time::sleep(SAMPLE_EVERY).await;
+        shared.clock.sleep_until_tick(SAMPLE_EVERY).await;
     }
 }
 

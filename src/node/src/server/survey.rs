@@ -29,7 +29,7 @@ impl ServerState {
         // Readers come back soon after a restart.
         lists.record_metrics_read(self.clock.now());
         loop {
-            tokio::time::sleep(PREPARE_EVERY).await;
+            self.clock.sleep_until_tick(PREPARE_EVERY).await;
             if lists.metrics_are_due(&self.board.state(), self.clock.now()) {
                 self.clone().survey(prepare_metrics()).await;
             }

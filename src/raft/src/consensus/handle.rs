@@ -67,10 +67,10 @@ impl RaftHandle {
         self.core.holds_lease()
     }
 
-    /// Whether a majority was in contact with a leader within the lease, so that the locally
-    /// applied state is barely staler than that.
-    pub fn in_contact(&self) -> bool {
-        self.core.in_contact()
+    /// How much longer this node counts as in contact with a majority if it hears nothing more.
+    /// While it does, its applied state is barely staler than the lease.
+    pub fn contact_left_ms(&self) -> DurationMs {
+        self.core.contact_left_ms()
     }
 
     /// Sends this node's verdicts to the leader, which may be this node.

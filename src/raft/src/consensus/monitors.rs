@@ -149,7 +149,7 @@ impl ConsensusCore {
                 biased;
                 changed = receiver.changed() => if changed.is_err() { return },
                 _ = leadership.changed() => {}
-                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
+                () = self.clock.sleep_until_tick(RECONCILE_INTERVAL) => {}
             }
         }
     }
@@ -196,7 +196,7 @@ impl ConsensusCore {
             } else {
                 PING_EVERY
             };
-            tokio::time::sleep(pause).await;
+            self.clock.sleep_until_tick(pause).await;
         }
     }
 

@@ -18,7 +18,7 @@ use super::shared::ConsensusCore;
 use crate::storage::DiskSpace;
 
 /// Interval at which the leader checks whether low disk space requires a leadership transfer.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Backoff after a failed leadership transfer.
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum delay before a follower with a full disk rejects an append.
@@ -62,7 +62,7 @@ impl ConsensusCore {
     /// Transfers leadership whenever this leader is low on disk space and another voter is not.
     pub(super) async fn hand_over_on_low_disk(&self) {
         loop {
-            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+            self.clock.sleep_until_tick(LEADER_CHECK_INTERVAL).await;
             if self.store.room() == DiskSpace::Enough || !self.leadership.borrow().is_leader {
                 continue;
             }

@@ -223,11 +223,11 @@ impl ConsensusCore {
         alone || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() < lease)
     }
 
-    /// Whether a majority acknowledged a leader within the lease, as far as this node knows. A
-    /// follower learns this only from the leader's messages.
-    pub(super) fn in_contact(&self) -> bool {
-        self.majority_ms()
-            .is_some_and(|age_ms| Duration::from_millis(age_ms) < self.lease())
+    /// How much longer the last acknowledgement of a leader by a majority is within the lease, as
+    /// far as this node knows. A follower learns of it only from the leader's messages.
+    pub(super) fn contact_left_ms(&self) -> DurationMs {
+        let lease_ms = self.lease().as_millis() as DurationMs;
+        self.majority_ms().map_or(0, |age_ms| lease_ms.saturating_sub(age_ms))
     }
 
     /// How long ago a majority answered a leader, as far as this node knows; `None`: never.

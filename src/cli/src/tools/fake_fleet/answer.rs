@@ -87,7 +87,7 @@ fn handler(name: &str) -> Option<FakeCommandHandler> {
         },
         "INFO" => |server, session, _, now| {
             let clients = server.clients[session.index].len();
-            Reply::bulk(info::info(&mut server.fleet, session.index, clients, now))
+            Reply::bulk(info::info(&mut server.fleet, session.index, clients, now) + &server.extra_info)
         },
         "PSYNC" => |server, session, arguments, _| stream::psync(server, session.index, session.id, arguments),
         "REPLCONF" => |_, _, arguments, _| match arguments.first().map(uppercase_arg).as_deref() {

@@ -23,6 +23,8 @@ const HELP: &[&str] = &[
     "    Resume hung instances, and restart killed ones in their old role, with their old data or EMPTY.",
     "REFUSE <primaries|replicas|all> [A-B]",
     "    Refuse CONFIG SET on these instances. ACCEPT undoes this.",
+    "EXTRA-INFO <text>",
+    "    Append this text to every INFO reply, for example to give it the size of a real one.",
     "STATUS",
     "    Number of instances that are up, hung or killed, of groups with one primary, and of healthy groups.",
     "STATS [RESET]",
@@ -67,6 +69,10 @@ fn answer(server: &mut FleetServer, request: &Request, now: Instant) -> Reply {
     match words.as_slice() {
         ["PING"] => Reply::Simple("PONG".into()),
         ["COMMAND", ..] => Reply::Array(Vec::new()),
+        ["FLEET", "EXTRA-INFO", _] => {
+            server.extra_info = String::from_utf8_lossy(&request.0[2]).into_owned();
+            Reply::OK
+        }
         ["FLEET", "STATUS"] => status(server),
         ["FLEET", "STATS"] => stats(server),
         ["FLEET", "STATS", "RESET"] => {

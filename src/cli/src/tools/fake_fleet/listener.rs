@@ -173,6 +173,8 @@ pub(super) struct FleetServer {
     /// that address.
     pub(super) external_links: BTreeSet<(usize, Address)>,
     pub(super) counters: FakeFleetCounters,
+    /// Text that is appended to every INFO reply.
+    pub(super) extra_info: String,
     last_client_id: u64,
 }
 
@@ -194,6 +196,7 @@ impl FleetServer {
                 .collect(),
             external_links: BTreeSet::new(),
             counters: FakeFleetCounters::default(),
+            extra_info: String::new(),
             last_client_id: 0,
         }
     }

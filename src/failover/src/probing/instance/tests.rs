@@ -33,6 +33,7 @@ impl Bench {
         let (settings, runtime_settings) = (ProbeSettings::default(), Arc::default());
         let mut health = NodeHealth::new(settings.stall_ms, now);
         let turn = ProbeTurn {
+            info_layouts: &mut Default::default(),
             now,
             settings: &settings,
             runtime_settings: &runtime_settings,
@@ -65,6 +66,7 @@ impl Bench {
     fn handle(&mut self, happening: ProbeEvent<'_>) {
         let mut actions = Vec::new();
         let mut turn = ProbeTurn {
+            info_layouts: &mut Default::default(),
             now: self.now,
             settings: &self.settings,
             runtime_settings: &self.runtime_settings,

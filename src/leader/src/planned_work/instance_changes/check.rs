@@ -65,13 +65,11 @@ impl JoinRequirements {
     /// Derives the requirements from the sighting of a group's primary.
     pub fn of(primary: Option<&Sighting>) -> Self {
         let info = primary.and_then(|sighting| sighting.last_info.as_ref());
-        let text = primary
-            .and_then(|sighting| sighting.raw_info.as_deref())
-            .unwrap_or_default();
+        let text = primary.map(Sighting::info_text).unwrap_or_default();
         Self {
             release: info.map(|info| info.release.clone()).unwrap_or_default(),
             bytes: info.map_or(0, |info| info.memory.used),
-            database: keys_per_database(&String::from_utf8_lossy(text)).into_keys().max(),
+            database: keys_per_database(&String::from_utf8_lossy(&text)).into_keys().max(),
             access: None,
             info: info.cloned(),
         }

@@ -35,7 +35,7 @@ pub(super) fn membership() -> openraft::Membership<u64, Node> {
     openraft::Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, node(1)), (2, node(2))])).unwrap()
 }
 
-pub(super) fn entry(payload: EntryPayload<Entry, Membership<u64, Node>>) -> LogEntry {
+pub(super) fn entry(payload: EntryPayload<Entry, openraft::Membership<u64, Node>>) -> LogEntry {
     LogEntry {
         log_id: log_id(9),
         payload,

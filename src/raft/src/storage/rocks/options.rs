@@ -55,16 +55,14 @@ pub(super) fn database(expect: ExpectedDbState) -> Result<Options, rocksdb::Erro
     Ok(options)
 }
 
-/// The column families; RocksDB's default one stays empty.
+/// The column families; RocksDB's default one stays empty. The buffers are small, because a node
+/// has its state in memory anyway, and reads little more than the newest log entries.
 pub(super) fn families() -> Vec<ColumnFamilyDescriptor> {
-    let cache = Cache::new_lru_cache(8 * MIB);
-    let family = |name, write_buffer_bytes| ColumnFamilyDescriptor::new(name, family(&cache, write_buffer_bytes));
-    vec![
-        family(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, MIB),
-        family(LOG, 4 * MIB),
-        family(META, 4 * MIB),
-        family(STATE, 4 * MIB),
-    ]
+    let cache = Cache::new_lru_cache(MIB);
+    let names = [rocksdb::DEFAULT_COLUMN_FAMILY_NAME, LOG, META, STATE];
+    names
+        .map(|name| ColumnFamilyDescriptor::new(name, family(&cache, MIB)))
+        .into()
 }
 
 fn family(cache: &Cache, write_buffer_bytes: usize) -> Options {

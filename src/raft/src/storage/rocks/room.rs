@@ -38,11 +38,14 @@ const WARN_BELOW: u64 = 256 * MIB;
 /// Sentinel value for free space that has not been read yet.
 const UNKNOWN: u64 = u64::MAX;
 
-/// Interval for polling free space. A shorter one is used when the disk could fill up between
-/// polls.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
-const FAST_POLL_BELOW: u64 = 1024 * MIB;
+/// Free space is polled before a writer at this rate could use half of it, within the bounds below.
+const FILLED_PER_MS: u64 = 5 * MIB;
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+fn poll_interval(free: u64) -> Duration {
+    Duration::from_millis(free / 2 / FILLED_PER_MS).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+}
 
 /// The disk space level to report and the new ballast size, derived from the free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,7 +159,7 @@ impl DiskMonitorState {
     /// Checks the disk and resizes the ballast. Returns the interval until the next check.
     fn check(&mut self) -> Duration {
         let Some(free) = self.ballast.free_bytes() else {
-            return POLL_INTERVAL;
+            return POLL_INTERVAL_MAX;
         };
         self.free.store(free, Ordering::Relaxed);
         let (before, held) = (read(&self.room), self.ballast.size());
@@ -167,11 +170,7 @@ impl DiskMonitorState {
         }
         self.warn_early(free);
         self.resize(held, verdict.ballast);
-        if free < FAST_POLL_BELOW {
-            FAST_POLL_INTERVAL
-        } else {
-            POLL_INTERVAL
-        }
+        poll_interval(free)
     }
 
     fn warn_early(&mut self, free: u64) {
