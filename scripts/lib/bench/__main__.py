@@ -26,7 +26,7 @@ import regions
 import storm
 import table
 from resp import Closed
-from scene import Cfgserver, Sentinel, say
+from scene import Baseline, Cfgserver, Sentinel, say
 
 SECTIONS = {"lookups": lookups.measure, "lists": lookups.lists, "fanout": fanout.measure, "limits": limits.measure,
             "pools": pools.measure, "fleet-file": fleet_file.measure, "monitoring": monitoring.measure,
@@ -50,7 +50,7 @@ def arguments():
     parser.add_argument("--measure", action="append", choices=list(SECTIONS), help="measure only this section (repeatable)")
     parser.add_argument("--only", choices=[Sentinel.name, Cfgserver.name], help="measure one of the two")
     parser.add_argument("--groups", type=sizes, default=None, metavar="N,N",
-                        help="fleet sizes for rest (default 100,1000; 5000 needs 20,000 file descriptors per process), "
+                        help="fleet sizes for rest (default 1,1000; 5000 needs 20,000 file descriptors per process), "
                         "and for regions and joined (default 200, of real Redis servers)")
     parser.add_argument("--storm-groups", type=sizes, default=None, metavar="N,N",
                         help="fleet sizes for storm (default 1,50,200,1000)")
@@ -65,6 +65,8 @@ def arguments():
     parser.add_argument("--raw", default=None, help="file for the raw numbers (default: target/bench/<time>.json); "
                         "the plot is the same name with .svg")
     parser.add_argument("--binary", default=None, help="the cfgserver to measure (default: built here)")
+    parser.add_argument("--baseline", default=None, metavar="FILE",
+                        help="compare with this cfgserver, such as an earlier release, instead of Redis Sentinel")
     parser.add_argument("--time-limits", action="store_true",
                         help="instead, run the tests that have limits on wall time, one at a time, and enforce those limits")
     parser.add_argument("--no-install", action="store_true", help="install no packages")
@@ -74,7 +76,7 @@ def arguments():
     given.storm_all = given.scale == 1
     given.region_groups = given.groups
     short = [[2], [3], 1, 200, [3]] if given.smoke else [[100], [50], 1, 20_000, [20]] if given.quick else None
-    usual = short or [[100, 1000], [1, 50, 200, 1000], 3, 1_000_000, [200]]
+    usual = short or [[1, 1000], [1, 50, 200, 1000], 3, 1_000_000, [200]]
     for name, value in zip(["groups", "storm_groups", "runs", "changes", "region_groups"], usual):
         if getattr(given, name) is None:
             setattr(given, name, value)
@@ -100,8 +102,8 @@ def give_up(*_):
 
 def main():
     given = arguments()
-    Cfgserver.binary = given.binary
-    planes = [plane for plane in [Sentinel, Cfgserver] if given.only in (None, plane.name)]
+    Cfgserver.binary, Baseline.binary = given.binary, given.baseline
+    planes = [plane for plane in [Baseline if given.baseline else Sentinel, Cfgserver] if given.only in (None, plane.name)]
     raw = given.raw or time.strftime("target/bench/%Y%m%d-%H%M%S.json")
     os.makedirs(os.path.dirname(raw) or ".", exist_ok=True)
     # These signals raise an exception, so that all started processes are ended.

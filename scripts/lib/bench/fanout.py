@@ -3,7 +3,7 @@
 import json
 import subprocess
 
-from scene import name_of, side_by_side, start_limit
+from scene import Cost, name_of, side_by_side, start_limit
 
 SUBSCRIBERS = [100, 1_000, 5_000]
 EVENTS = 10
@@ -24,3 +24,5 @@ def measure(planes, given, results):
                 for what, numbers in json.loads(finished.stdout).items():
                     found = results[name].setdefault(f"{count} {what}", [])
                     found += numbers if isinstance(numbers, list) else [numbers]
+            for scene in scenes:
+                results[scene.plane.name][f"{count} peak MiB"] = Cost(scene.plane.processes[0]).most_memory_mib()

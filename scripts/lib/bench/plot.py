@@ -3,7 +3,7 @@
 import statistics
 
 WIDTH, HEIGHT, EDGE = 460, 300, 56
-COLOURS = {"redis-sentinel": "#c0392b", "cfgserver": "#1f618d"}
+COLOURS = {"redis-sentinel": "#c0392b", "baseline": "#c0392b", "cfgserver": "#1f618d"}
 PANELS = [("cpu %", "CPU of a node, % of a core"), ("memory MiB", "memory of a node, MiB"),
           ("commands/s", "commands that the fleet gets per second"), ("known after s", "all known after, seconds")]
 

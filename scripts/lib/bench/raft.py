@@ -2,6 +2,7 @@
 
 import os
 import time
+from collections.abc import Iterator
 
 from lookups import rate, take
 from processes import wait_until
@@ -19,26 +20,32 @@ def writes(planes, given, results):
         for writers in WRITERS:
             for scene in scenes * given.runs:
                 # Sentinel saves one change after the other, some dozen per second.
-                count = max(given.scaled(400) * (writers if scene.plane.name == Cfgserver.name else 1), writers)
+                count = max(given.scaled(400) * (writers if isinstance(scene.plane, Cfgserver) else 1), writers)
                 for name, port in places(scene):
                     numbers = rate(port, writers, 1, count, "-r", 100_000, *SETTING)
                     take(results[scene.plane.name], f"{writers} writers{name}", numbers)
 
 
 def places(scene):
-    if scene.plane.name != Cfgserver.name:
+    if not isinstance(scene.plane, Cfgserver):
         return [("", scene.plane.ports[0])]
     leader = scene.plane.leader()
     ports = scene.plane.ports
     return [("", ports[leader]), (" on a follower", ports[(leader + 1) % len(ports)])]
 
 
+def cfgserver_scenes(planes: list[type]) -> Iterator[Scene]:
+    """Runs a scene for each build of cfgserver in turn."""
+    for plane in planes:
+        if issubclass(plane, Cfgserver):
+            with Scene(plane, 1) as scene:
+                yield scene
+
+
 def leader_loss(planes, given, results):
     """Kills the leader, and measures the time until another node has committed a change."""
-    if Cfgserver not in planes:
-        return
-    found = results[Cfgserver.name]
-    with Scene(Cfgserver, 1) as scene:
+    for scene in cfgserver_scenes(planes):
+        found = results[scene.plane.name]
         for number in range(given.scaled(LOSSES)):
             leader = scene.plane.leader()
             others = [port for node, port in enumerate(scene.plane.ports) if node != leader]
@@ -76,10 +83,8 @@ def wait_rejoined(scene, node):
 
 def recovery(planes, given, results):
     """Measures the disk usage and the restart of a node after many changes."""
-    if Cfgserver not in planes:
-        return
-    found = results[Cfgserver.name]
-    with Scene(Cfgserver, 1) as scene:
+    for scene in cfgserver_scenes(planes):
+        found = results[scene.plane.name]
         port = scene.plane.ports[scene.plane.leader()]
         started = time.monotonic()
         count = max(given.changes, 128 * 16)

@@ -8,13 +8,13 @@ import time
 
 import planes
 from planes import NODES, QUORUM
-from processes import Cost, Workspace, wait_until
+from processes import Cost, Redis, Workspace, wait_until
 from resp import Closed, Connection, ReplyError, call, fields, section, try_call
 
 # Groups per fleet process, so that 20,000 file descriptors are enough.
-GROUPS_PER_PROCESS = {"redis-sentinel": 1_200, "cfgserver": 2_000}
+GROUPS_PER_PROCESS = {"redis-sentinel": 1_200, "cfgserver": 2_000, "baseline": 2_000}
 # Ports of the instances. Different ones, so that both fleets can run at the same time.
-FLEET_PORTS = {"redis-sentinel": 7000, "cfgserver": 7001}
+FLEET_PORTS = {"redis-sentinel": 7000, "cfgserver": 7001, "baseline": 7002}
 
 
 def say(text):
@@ -32,7 +32,8 @@ class Fleet:
     def __init__(self, workspace, binary, plane, count):
         self.workspace, self.count, self.controls = workspace, count, []
         self.port, per_process = FLEET_PORTS[plane], GROUPS_PER_PROCESS[plane]
-        for first in range(0, count, per_process):
+        self.firsts = range(0, count, per_process)
+        for first in self.firsts:
             control = workspace.port()
             words = [binary, "fleet", "--groups", str(min(per_process, count - first)), "--first-group", str(first),
                      "--control", f"127.0.0.1:{control}", "--port", str(self.port), "--log-level", "warn"]
@@ -57,6 +58,17 @@ class Fleet:
             for name, number in fields(call(control, "FLEET", what, timeout=30)).items():
                 total[name] = total.get(name, 0) + number
         return total
+
+    def use_real_info(self) -> None:
+        """Adds the fields of a real server's INFO that the instances lack. Replication stays as simulated."""
+        redis = Redis(self.workspace)
+        wait_until("Redis replies", 30, redis.replies)
+        real, replication = (section(call(redis.port, "INFO", name)) for name in ["default", "replication"])
+        redis.process.kill()
+        for (_, control), first in zip(self.controls, self.firsts):
+            simulated = section(call(self.port, "INFO", host=self.address(first)))
+            extra = [f"{name}:{value}\r\n" for name, value in real.items() if name not in simulated and name not in replication]
+            call(control, "FLEET", "EXTRA-INFO", "".join(extra))
 
     def reset(self):
         for _, control in self.controls:
@@ -116,16 +128,25 @@ class Cfgserver(planes.Cfgserver):
         connection.close()
 
 
+class Baseline(Cfgserver):
+    """Another build of cfgserver, such as an earlier release."""
+
+    name = "baseline"
+
+
 class Scene:
     """A fleet and three nodes that monitor it, for use in a `with` block."""
 
-    def __init__(self, plane_type, groups, down_after_ms=30_000, limit_s=180):
+    def __init__(self, plane_type, groups, down_after_ms=30_000, limit_s=180, real_info=False):
+        self.real_info = real_info
         self.plane_type, self.groups, self.down_after_ms, self.limit_s = plane_type, groups, down_after_ms, limit_s
 
     def __enter__(self):
         self.workspace = Workspace()
         try:
             self.fleet = Fleet(self.workspace, Cfgserver.binary, self.plane_type.name, self.groups)
+            if self.real_info:
+                self.fleet.use_real_info()
             self.plane = self.plane_type(self.workspace)
             self.plane.fleet, self.plane.down_after_ms = self.fleet, self.down_after_ms
             self.plane.start_limit_s = self.limit_s
@@ -179,5 +200,5 @@ def start_limit(workspace, given, reply=None):
     return port
 
 
-__all__ = ["Cfgserver", "Closed", "Cost", "Fleet", "Scene", "Sentinel", "call", "name_of", "say",
+__all__ = ["Baseline", "Cfgserver", "Closed", "Cost", "Fleet", "Scene", "Sentinel", "call", "name_of", "say",
            "side_by_side", "start_limit"]

@@ -36,10 +36,11 @@ def flat(measures):
 
 def lines(results):
     figures = {plane: dict(flat(measures)) for plane, measures in results.items()}
-    theirs, ours = figures.get("redis-sentinel", {}), figures.get("cfgserver", {})
+    other = "baseline" if "baseline" in figures else "redis-sentinel"
+    theirs, ours = figures.get(other, {}), figures.get("cfgserver", {})
     limits = figures.get("limit", {})
     names = list(dict.fromkeys([*theirs, *ours]))
-    out = [f"{'median (lowest-p99)':<52} {'redis-sentinel':>26} {'cfgserver':>26} {'ratio':>7} {'limit':>9}"]
+    out = [f"{'median (lowest-p99)':<52} {other:>26} {'cfgserver':>26} {'ratio':>7} {'limit':>9}"]
     for name in names:
         their, our = middle(theirs.get(name)), middle(ours.get(name))
         ratio = f"{our / their:.2f}" if their and our is not None else "-"

@@ -1,5 +1,6 @@
 """Starts servers on free loopback ports, and ends them by process id."""
 
+import contextlib
 import os
 import random
 import shutil
@@ -11,8 +12,6 @@ import time
 
 from resp import Closed, call, section, try_call
 
-CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 # Below the range that the kernel uses for outgoing connections.
 PORT_LOW, PORT_HIGH = map(int, os.environ.get("CFGSERVER_TEST_PORTS", "20000-29999").split("-"))
 PORT_COUNT = PORT_HIGH - PORT_LOW + 1
@@ -177,24 +176,39 @@ def keys_missing(port, keys):
     return missing
 
 
+def status_number(folder: str, name: str) -> int:
+    """Returns a figure of the process or thread with this folder in /proc."""
+    with open(f"{folder}/status", encoding="ascii") as file:
+        return next(int(line.split()[1]) for line in file if line.startswith(f"{name}:"))
+
+
 class Cost:
     """Resources that a process uses."""
 
     def __init__(self, process):
         self.pid = process.child.pid
 
-    def cpu_s(self):
-        with open(f"/proc/{self.pid}/stat", encoding="ascii") as file:
-            words = file.read().rpartition(")")[2].split()
-        return (int(words[11]) + int(words[12])) / CLOCK_TICKS
+    def cpu_s(self) -> float:
+        # The id of the process's CPU clock, as clock_getcpuclockid(3) computes it on Linux. /proc counts only hundredths.
+        return time.clock_gettime(~self.pid << 3 | 2)
 
-    def memory_mib(self):
-        with open(f"/proc/{self.pid}/statm", encoding="ascii") as file:
-            return int(file.read().split()[1]) * PAGE_BYTES / (1 << 20)
+    def memory_mib(self) -> float:
+        return status_number(f"/proc/{self.pid}", "VmRSS") / 1024
 
-    def most_memory_mib(self):
-        with open(f"/proc/{self.pid}/status", encoding="ascii") as file:
-            return next(int(line.split()[1]) for line in file if line.startswith("VmHWM")) / 1024
+    def anonymous_mib(self) -> float:
+        """Resident memory without the pages of the program and its libraries."""
+        return status_number(f"/proc/{self.pid}", "RssAnon") / 1024
+
+    def most_memory_mib(self) -> float:
+        return status_number(f"/proc/{self.pid}", "VmHWM") / 1024
+
+    def wake_ups(self) -> int:
+        """How often the present threads have gone to sleep."""
+        total = 0
+        for thread in os.listdir(f"/proc/{self.pid}/task"):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                total += status_number(f"/proc/{self.pid}/task/{thread}", "voluntary_ctxt_switches")
+        return total
 
     def descriptors(self):
         return len(os.listdir(f"/proc/{self.pid}/fd"))
