@@ -169,7 +169,7 @@ fn sightings(group: &Group, number: u32) -> BTreeMap<Address, Sighting> {
         link: LinkState::Connected,
         last_info: Some(Arc::new(parse_info(text.as_bytes()).unwrap())),
         last_info_at: Some(NOW),
-        raw_info: Some(cfgserver_model::InfoText::new(text.as_bytes())),
+        raw_info: Some(cfgserver_model::CachedInfo::new(text.as_bytes())),
         ok_reply_at: NOW,
         reply_at: NOW,
         ..Sighting::default()

@@ -15,6 +15,7 @@ mod failover_real;
 mod fake_redis;
 mod fixtures;
 mod fleet_file;
+mod footprint;
 mod formation;
 mod fuzzed;
 mod history;

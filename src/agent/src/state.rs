@@ -132,7 +132,7 @@ pub fn read_state(folder: &Path) -> anyhow::Result<SavedState> {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(unreadable(error.to_string())),
         read => read.map_err(cannot("read", &path))?,
     };
-    let state: SavedState = serde_json::from_str(&text).map_err(|error| unreadable(error.to_string()))?;
+    let state: SavedState = serde_json::from_slice(text.as_bytes()).map_err(|error| unreadable(error.to_string()))?;
     match state.format {
         FORMAT => Ok(state),
         other => Err(unreadable(format!("format {other} is from a different version"))),

@@ -212,7 +212,7 @@ fn status(config: &Config, json: bool) -> anyhow::Result<u8> {
         anyhow::bail!("no agent has run yet with state-dir {folder}");
     };
     let mut status: AgentStatus =
-        serde_json::from_str(&text).context("the status was written by another version of the agent")?;
+        serde_json::from_slice(text.as_bytes()).context("the status was written by another version of the agent")?;
     status.reconfigured = status.config_digest != config.digest();
     let now = Clock::start().wall();
     let code = match status.faults(running, now).is_empty() {

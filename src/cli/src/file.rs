@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use cfgserver_io::secret::Secret;
+use cfgserver_model::OrderBy;
 use cfgserver_model::text;
 use cfgserver_node::ServeConfig;
 use toml::de::{DeTable, DeValue};
@@ -35,7 +36,7 @@ impl Layer {
             refuse(line, fault)
         })?;
         let mut entries: Vec<_> = table.into_inner().into_iter().collect();
-        entries.sort_by_key(|(key, _)| key.span().start);
+        entries.order_by_key(|(key, _)| key.span().start);
         let mut layer = Self::default();
         let mut given = Vec::new();
         for (key, value) in entries {

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::CollectMap;
+
 /// Stored in place of password hashes for a user that needs no password.
 const NO_PASSWORD: &str = "nopass";
 
@@ -33,7 +35,7 @@ impl InstanceUsers {
             let passwords: BTreeSet<String> = passwords.map(str::to_owned).collect();
             (is_on && !passwords.is_empty()).then(|| (name.to_owned(), passwords))
         };
-        Self(lines.into_iter().filter_map(user).collect())
+        Self(lines.into_iter().filter_map(user).collect_map())
     }
 
     /// Whether the instance serves clients that do not authenticate.

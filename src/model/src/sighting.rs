@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AofState, DurationMs, Epoch, GroupId, HostName, InfoText, Instant, Lineage, LoadedKeys, RunId,
+    Address, AofState, CachedInfo, DurationMs, Epoch, GroupId, HostName, Instant, Lineage, LoadedKeys, RunId,
     ServerRelease, StreamHistory, WriteRefusal,
 };
 
@@ -295,7 +295,7 @@ pub struct Sighting {
     /// Earlier replication offsets of the instance while it was a primary, and its key counts.
     pub offset_history: Arc<StreamHistory>,
     /// The text of the last INFO.
-    pub raw_info: Option<InfoText>,
+    pub raw_info: Option<CachedInfo>,
     /// Reasons why the instance rejects writes, if it reports that it is a primary.
     pub write_refusals: Vec<WriteRefusal>,
     /// When the reported role last changed.
@@ -310,7 +310,7 @@ impl Sighting {
 
     /// Returns the text of the last INFO, for the fields that are not parsed. Empty if there is none.
     pub fn info_text(&self) -> Vec<u8> {
-        self.raw_info.as_ref().map(InfoText::to_bytes).unwrap_or_default()
+        self.raw_info.as_ref().map(CachedInfo::to_bytes).unwrap_or_default()
     }
 
     /// Returns the error of an instance that answers PING but has never returned a usable INFO.

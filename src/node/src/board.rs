@@ -34,7 +34,7 @@ use cfgserver_leader::messages::NodeStatus;
 use cfgserver_leader::rollout::{RolloutView, SettingsCache, SettingsReport, desired_settings};
 use cfgserver_model::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use cfgserver_model::{
-    Address, ClockReading, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, NodeWarnings,
+    Address, ClockReading, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, NodeWarnings,
     RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting, Sightings, Verdict,
     sightings_of,
 };
@@ -222,7 +222,7 @@ impl Board {
         let from_here = sightings.range((group, Address::MIN)..);
         let ours = from_here.take_while(|((id, _), _)| *id == group);
         ours.map(|((_, address), sighting)| (*address, sighting.clone()))
-            .collect()
+            .collect_map()
     }
 
     /// Replaces the sighting of an instance. [`SightingChange::Significant`] marks the group dirty.

@@ -133,7 +133,7 @@ pub(super) fn restore(board: &Board, dir: &std::path::Path, clock: Clock) {
 async fn ask(handle: &RaftHandle, node: NodeId) -> Option<ProxyUpdate> {
     let request = Box::new(ProxyRequest::News { node });
     match handle.write(Write::Proxies(request)).await {
-        Ok(WriteReply::Told(lines)) => serde_json::from_str(lines.first()?).ok(),
+        Ok(WriteReply::Told(lines)) => serde_json::from_slice(lines.first()?.as_bytes()).ok(),
         _ => None,
     }
 }

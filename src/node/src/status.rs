@@ -21,7 +21,7 @@ use crate::probe::Probe;
 const BUSY_INTERVAL_MS: DurationMs = 50;
 /// Interval between updates otherwise. A new leader or state, and the loss of contact, update the
 /// status at once.
-const IDLE_INTERVAL_MS: DurationMs = 250;
+const IDLE_INTERVAL_MS: DurationMs = 500;
 
 /// The task that refreshes the node status on the board.
 pub(super) struct StatusUpdater {
@@ -44,7 +44,7 @@ impl StatusUpdater {
         let stopping = self.tasks.stopping();
         let mut leadership = self.handle.leadership();
         let mut revisions = self.board.watch_revision();
-        let mut revision = None;
+        let (mut revision, mut due) = (None, self.clock.now());
         loop {
             let has_new_state = revision.replace(*revisions.borrow_and_update()) != revision;
             let before = self.board.status();
@@ -64,9 +64,11 @@ impl StatusUpdater {
                 out_of_contact: refuses.then(|| since.unwrap_or_else(|| self.clock.now())),
                 ..raft
             };
-            let is_busy = has_new_state || cut_off || !status.ready || !status.knows_peers();
             let now = self.clock.now();
-            let due = match is_busy {
+            // After a stall of the process, the probe may not have noticed it yet.
+            let is_late = now.since(due) > BUSY_INTERVAL_MS;
+            let is_busy = has_new_state || is_late || cut_off || !status.ready || !status.knows_peers();
+            due = match is_busy {
                 true => now.plus(BUSY_INTERVAL_MS),
                 false => now.next_multiple_of(IDLE_INTERVAL_MS).min(now.plus(contact_left_ms)),
             };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::planner::restarted_with_less;
 use cfgserver_model::{
-    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, DurationMs, InstanceInfo, Instant, RedisCluster,
-    RedisClusterName, RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
+    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, CollectMap, DurationMs, InstanceInfo, Instant,
+    RedisCluster, RedisClusterName, RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
 };
 
 use super::UnreachableReports;
@@ -155,9 +155,9 @@ impl ClusterSightings {
     ) -> BTreeMap<ClusterNodeId, DurationMs> {
         self.nodes.retain(|id, _| members.contains(id));
         let since = |id: &ClusterNodeId| (id.clone(), self.missing_since.get(id).copied().unwrap_or(now));
-        self.missing_since = members.iter().filter(|id| is_missing(id)).map(since).collect();
+        self.missing_since = members.iter().filter(|id| is_missing(id)).map(since).collect_map();
         let missing = self.missing_since.iter();
-        missing.map(|(id, since)| (id.clone(), now.since(*since))).collect()
+        missing.map(|(id, since)| (id.clone(), now.since(*since))).collect_map()
     }
 
     /// Adds to a snapshot how long nodes have disagreed, how long a slot has been open, and when an
@@ -228,6 +228,6 @@ impl ObservedClusters {
             let primaries = picture.primaries();
             primaries.filter_map(|(_, id, node)| Some((id.clone(), node.unreachable_ms()? + now.since(picture.at))))
         });
-        missing.collect()
+        missing.collect_map()
     }
 }

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterNodeReport, ClusterView, DurationMs, FailureFlag, Instant, KnownNode, KnownNodes,
-    NodeLine, NodeReachability, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, Shard, ShardNumber, Slots,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterView, CollectMap, DurationMs, FailureFlag, Instant, KnownNode,
+    KnownNodes, NodeLine, NodeReachability, ObservedClusterNode, OrderBy, RedisCluster, RedisClusterSnapshot, Shard,
+    ShardNumber, Slots,
 };
 
 use super::{ClusterSightings, NodePollError};
@@ -223,7 +224,7 @@ fn number_primaries(
         false => cluster.nodes.get(*id).is_some_and(|known| known.is_primary),
     };
     let mut primaries: Vec<_> = picture.nodes.iter().filter(leads).collect();
-    primaries.sort_by_key(|(id, _)| Reverse(lines.get(id).map(|line| line.epoch)));
+    primaries.order_by_key(|(id, _)| Reverse(lines.get(id).map(|line| line.epoch)));
     let mut owners: BTreeMap<ShardNumber, (&ClusterNodeId, &ObservedClusterNode)> = BTreeMap::new();
     let mut new = Vec::new();
     for (id, node) in primaries {
@@ -236,13 +237,13 @@ fn number_primaries(
             _ => new.push((id, node)),
         }
     }
-    new.sort_by_key(|(_, node)| node.slots.first());
+    new.order_by_key(|(_, node)| node.slots.first());
     let used = cluster.nodes.values().filter_map(|node| node.shard).max();
     owners.extend((used.unwrap_or(0).saturating_add(1)..=ShardNumber::MAX).zip(new));
     owners
         .into_iter()
         .map(|(number, (id, _))| (id.clone(), number))
-        .collect()
+        .collect_map()
 }
 
 /// Returns the node records that the replicated state should have for this snapshot.
@@ -269,5 +270,5 @@ pub fn known_nodes(cluster: &RedisCluster, picture: &RedisClusterSnapshot) -> Kn
             None => (id.clone(), known),
         }
     };
-    picture.nodes.iter().map(known).collect()
+    picture.nodes.iter().map(known).collect_map()
 }

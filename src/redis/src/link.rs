@@ -20,10 +20,6 @@ use crate::sent_secrets::SentSecrets;
 /// The reply to one request.
 pub type RedisReply = Reply;
 
-/// Empty buffers larger than this are freed, because there may be thousands of connections. INFO is
-/// about 5 KB; other replies are a few bytes.
-const KEEP_BYTES: usize = 128;
-
 /// An instance to connect to, with its credentials and TLS settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct InstanceTarget {
@@ -391,10 +387,11 @@ impl Link {
         }
     }
 
-    /// Frees the buffers between replies.
+    /// Frees the buffers between replies, because there may be thousands of connections. An empty
+    /// buffer keeps its whole allocation, whatever its remaining capacity.
     fn release(&mut self) {
         for buffer in [&mut self.input, &mut self.output] {
-            if buffer.is_empty() && buffer.capacity() > KEEP_BYTES {
+            if buffer.is_empty() {
                 *buffer = BytesMut::new();
             }
         }

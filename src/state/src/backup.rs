@@ -61,9 +61,7 @@ impl Backup {
             cluster: state.header().cluster.clone()?,
             records: state.key_values(),
         };
-        let mut file = MAGIC.to_vec();
-        // Nothing in it can fail to be written.
-        rmp_serde::encode::write_named(&mut file, &contents).ok()?;
+        let mut file = crate::encode_after(MAGIC, &contents);
         let digest = Sha256::digest(&file);
         file.extend(digest.as_slice());
         Some(file)

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupName, GroupOverrides, Member,
-    Membership, OriginalMonitorArgs, RunId, Setting, SettingOverrides, settings,
+    Address, CollectMap, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupName, GroupOverrides,
+    Member, Membership, OriginalMonitorArgs, RunId, Setting, SettingOverrides, settings,
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
@@ -68,7 +68,7 @@ pub(super) fn create_from_instances(
         };
         (*address, member)
     };
-    let members: BTreeMap<_, _> = wanted.instances.iter().map(member).collect();
+    let members: BTreeMap<_, _> = wanted.instances.iter().map(member).collect_map();
     if wanted.quorum == 0 || members.len() != wanted.instances.len() || !members.contains_key(&wanted.primary) {
         return Err(Rejection::Invalid);
     }
@@ -190,7 +190,7 @@ pub(super) fn create(
         own,
         primary,
         members,
-        hosts: wanted.host.iter().map(|host| (primary, host.clone())).collect(),
+        hosts: wanted.host.iter().map(|host| (primary, host.clone())).collect_map(),
         other_addresses: BTreeMap::new(),
         epoch: 0,
         config_epoch: 0,

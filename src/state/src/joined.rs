@@ -1,11 +1,11 @@
 //! Replicated state of joined (active-active) pools: the fleet file joins them, and operators
 //! choose the deciding region.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cfgserver_model::pools::{JoinedPair, JoinedPoolsRecord, PoolName, PoolServer, ServerName, StreamCheck};
-use cfgserver_model::{Address, Group, GroupName, Revision};
+use cfgserver_model::{Address, CollectMap, Group, GroupName, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::apply::ApplyContext;
@@ -84,7 +84,12 @@ impl State {
         let [Some(one), Some(other)] = joined.pools.each_ref().map(|pool| self.pool(pool.as_str())) else {
             return Vec::new();
         };
-        let others = BTreeMap::from_iter(other.config.servers.iter().map(|server| (&server.name, &server.group)));
+        let others = other
+            .config
+            .servers
+            .iter()
+            .map(|server| (&server.name, &server.group))
+            .collect_map();
         let mut seen = BTreeSet::new();
         let servers = one.config.servers.iter().filter(|server| seen.insert(&server.group));
         let pair = |server: &PoolServer| {

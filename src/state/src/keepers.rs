@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 pub use backlog::{Backlog, PsyncRequest};
 use cfgserver_model::{
-    Address, DurationMs, Fork, Group, GroupConfig, GroupId, GroupName, Instant, KeeperLostWritesFile, LossCount,
-    LostWrites, Member, Revision, Switch, Timestamp, WriteLoss,
+    Address, CollectMap, DurationMs, Fork, Group, GroupConfig, GroupId, GroupName, Instant, KeeperLostWritesFile,
+    LossCount, LostWrites, Member, OrderBy, Revision, Switch, Timestamp, WriteLoss,
 };
 pub use data_file::rdb_version;
 pub use extent::{PsyncOffer, ReplicationIds, StreamExtent};
@@ -118,8 +118,9 @@ impl KeeperAssignment {
         let is_at_home = |address: &Address| regions.of_ip(address.ip) == home;
         let is_joined = |group: &Group| !state.joins().pools.is_empty() && state.joined_of(&group.name).is_some();
         let pairs = state.joins().pools.values().flat_map(|joined| state.pairs_of(joined));
-        let peers =
-            BTreeMap::from_iter(pairs.flat_map(|(_, [one, other])| [(one.id, &other.name), (other.id, &one.name)]));
+        let peers = pairs
+            .flat_map(|(_, [one, other])| [(one.id, &other.name), (other.id, &one.name)])
+            .collect_map();
         let checked_until = |group: &Group| {
             let check = state.joins().check.as_ref()?;
             let mut pools = state.pools_of(&group.name).iter();
@@ -160,8 +161,8 @@ impl KeeperAssignment {
         let cluster = state.header().cluster.as_ref();
         Self {
             cluster: cluster.map_or_else(String::new, |id| id.0.to_string()),
-            groups: kept.collect(),
-            left: left.collect(),
+            groups: kept.collect_map(),
+            left: left.collect_map(),
             pairs: relays::pairs_of(state, regions, keeper),
         }
     }
@@ -339,7 +340,7 @@ impl KeeperRegistry {
         let mut changes = BTreeMap::new();
         let Some(regions) = Regions::of(state) else {
             let kept = state.groups().filter(|group| group.keeper.is_some());
-            return kept.map(|group| (group.id, None)).collect();
+            return kept.map(|group| (group.id, None)).collect_map();
         };
         let reporting: Vec<&KeeperReport> = self.live_keepers(now).collect();
         // Without keepers, the groups of a large fleet are not looked at.
@@ -442,8 +443,8 @@ impl KeeperRegistry {
             WriteLoss::Counted(count) => count.writes,
             WriteLoss::Unknown { .. } => 0,
         };
-        news.sort_by_key(|(_, lost)| writes(lost));
-        news.into_iter().collect()
+        news.order_by_key(|(_, lost)| writes(lost));
+        news.into_iter().collect_map()
     }
 }
 

@@ -38,6 +38,7 @@ mod invariants;
 mod joined;
 mod lost_writes;
 mod members;
+mod message_pack;
 mod nodes;
 mod other_addresses;
 mod outcome;
@@ -78,10 +79,11 @@ pub use instance_owner::{ClusterClaim, InstanceOwner};
 pub use invariants::check;
 pub use joined::{AppliedJoined, FLUSH_LEVEL, JOINED_LEVEL, JoinedChange};
 pub use members::{DesiredMembers, MembersChange};
+pub use message_pack::{decode_exact, encode_after};
 pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
 pub use planned::{NewDrain, PlannedWorkChange};
 pub use reads::BEFORE_PROMOTION;
-pub use record::{RecordError, StateRecord, decode_exact};
+pub use record::{RecordError, StateRecord};
 pub use redis_clusters::{
     AppliedRedisCluster, CLUSTER_REPAIRS_LEVEL, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardGoalUpdates,
 };

@@ -5,11 +5,9 @@ use std::net::IpAddr;
 use cfgserver_model::access::UserName;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{GroupId, RedisClusterName, Revision};
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-/// Maximum nesting depth when decoding. Replicated values have only a few levels.
-const DEPTH_MAX: usize = 64;
+use crate::{decode_exact, encode_after};
 
 /// One stored key-value record of the state. A value of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,9 +102,8 @@ pub enum RecordError {
     },
 }
 
-#[expect(clippy::expect_used, reason = "plain data written to memory has no way to fail")]
 pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("a record is plain data, which always encodes")
+    encode_after(&[], value)
 }
 
 pub(super) fn decode<T: for<'de> Deserialize<'de>>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {
@@ -114,15 +111,4 @@ pub(super) fn decode<T: for<'de> Deserialize<'de>>(key: &[u8], value: &[u8]) -> 
         key: key.to_vec(),
         reason,
     })
-}
-
-/// Decodes one MessagePack value, and rejects trailing data. The error is a human-readable message.
-pub fn decode_exact<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, String> {
-    let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
-    reader.set_max_depth(DEPTH_MAX);
-    let value = T::deserialize(&mut reader).map_err(|error| error.to_string())?;
-    match IgnoredAny::deserialize(&mut reader) {
-        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
-        _ => Err("it goes on behind its end".to_owned()),
-    }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
 use cfgserver_model::{
-    Address, EventKind, Failover, FailoverStage, FormerMember, Group, GroupName, JoiningInstance, Membership,
-    OriginalMonitorArgs, ReconfStep, Revision, SettingOverrides, SplitCandidate, settings,
+    Address, CollectMap, EventKind, Failover, FailoverStage, FormerMember, Group, GroupName, JoiningInstance,
+    Membership, OriginalMonitorArgs, ReconfStep, Revision, SettingOverrides, SplitCandidate, settings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -183,7 +183,7 @@ pub(super) fn cut_over(
     let steps = new
         .replicas()
         .map(|(address, _)| (*address, ReconfStep::Waiting))
-        .collect();
+        .collect_map();
     new.failover = Some(Failover {
         candidate: twin.address,
         candidate_run_id: twin.run_id.clone(),

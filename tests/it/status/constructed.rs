@@ -179,7 +179,7 @@ impl ConstructedFleet {
                 reply_at: self.now,
                 last_info: Some(Arc::new(parse_info(text.as_bytes()).unwrap())),
                 last_info_at: Some(self.now),
-                raw_info: Some(cfgserver_model::InfoText::new(text.as_bytes())),
+                raw_info: Some(cfgserver_model::CachedInfo::new(text.as_bytes())),
                 ..Sighting::default()
             };
             self.seen.insert((id, *address), sighting);

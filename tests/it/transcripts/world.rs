@@ -794,7 +794,7 @@ impl TranscriptNode {
             reply_at: self.now,
             last_info: Some(Arc::new(info)),
             last_info_at: Some(self.now),
-            raw_info: Some(cfgserver_model::InfoText::new(b"# Server\r\n")),
+            raw_info: Some(cfgserver_model::CachedInfo::new(b"# Server\r\n")),
             role_since: self.now,
             ..Sighting::default()
         };

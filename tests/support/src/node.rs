@@ -278,15 +278,37 @@ impl Node {
 
     /// Resident memory of the running process, in KiB.
     pub fn memory_kib(&self) -> u64 {
-        let id = self.process.as_ref().expect("it runs").id();
-        let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-        line.trim().trim_end_matches(" kB").parse().unwrap()
+        status_number(&self.proc_folder(), "VmRSS").unwrap()
+    }
+
+    /// Resident memory without the pages of the program and its libraries, in KiB.
+    pub fn anonymous_kib(&self) -> u64 {
+        status_number(&self.proc_folder(), "RssAnon").unwrap()
+    }
+
+    /// How often the present threads of the process have gone to sleep.
+    pub fn wake_ups(&self) -> u64 {
+        let threads = std::fs::read_dir(self.proc_folder().join("task")).unwrap();
+        let of_thread = |thread: std::fs::DirEntry| status_number(&thread.path(), "voluntary_ctxt_switches");
+        threads.flatten().filter_map(of_thread).sum()
+    }
+
+    fn proc_folder(&self) -> PathBuf {
+        format!("/proc/{}", self.process.as_ref().expect("it runs").id()).into()
     }
 
     pub fn folder(&self) -> &Path {
         &self.folder
     }
+}
+
+/// Returns a figure of the process or thread with this folder in `/proc`; `None` if it has ended.
+fn status_number(folder: &Path, name: &str) -> Option<u64> {
+    let status = std::fs::read_to_string(folder.join("status")).ok()?;
+    let value = status
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    value.split_whitespace().next()?.parse().ok()
 }
 
 /// The binary under test, without settings from the environment of whoever runs the tests.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_client::ask::request;
 use cfgserver_client::replies::{ReplyError, printable};
-use cfgserver_model::Address;
 use cfgserver_model::pools::{JoinedPoolRouting, PoolName, RegionNetworks, TopologyReads};
 use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, CollectMap};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::Deserialize;
 
@@ -62,7 +62,7 @@ pub(super) async fn query_pool(
         .await?;
     let Some(sides) = sides
         .as_text()
-        .and_then(|text| serde_json::from_str::<JoinedPoolRouting>(text).ok())
+        .and_then(|text| serde_json::from_slice::<JoinedPoolRouting>(text.as_bytes()).ok())
     else {
         return Ok(reply);
     };
@@ -143,7 +143,7 @@ impl ProxyLocation {
         let replicas: BTreeMap<_, _> = near
             .into_iter()
             .map(|(server, replicas)| (server.to_string(), replicas))
-            .collect();
+            .collect_map();
         ReadReplicas {
             version: reads.version,
             replicas,

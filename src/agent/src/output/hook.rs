@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
-use cfgserver_model::Instant;
+use cfgserver_model::{CollectMap, Instant};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
@@ -76,7 +76,9 @@ impl HookRunner {
         let input = HookInput {
             table: RoutingTable {
                 cluster: table.cluster.clone(),
-                routes: routes.map(|(group, route)| (group.clone(), route.clone())).collect(),
+                routes: routes
+                    .map(|(group, route)| (group.clone(), route.clone()))
+                    .collect_map(),
                 ..RoutingTable::default()
             },
             servers,

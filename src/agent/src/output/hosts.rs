@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cfgserver_io::net;
 use cfgserver_io::tasks::Tasks;
-use cfgserver_model::Address;
+use cfgserver_model::{Address, CollectMap};
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
@@ -48,7 +48,7 @@ impl ResolvedHosts {
             let found = net::resolve(name.clone(), RESOLVE_TIMEOUT).await.unwrap_or_default();
             (name, found.into_iter().map(|ip| ip.to_canonical()).collect())
         };
-        Self(join_all(names.into_iter().map(look_up)).await.into_iter().collect())
+        Self(join_all(names.into_iter().map(look_up)).await.into_iter().collect_map())
     }
 
     pub(super) fn endpoint(&self, server: &ProxyServer) -> ServerEndpoint {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use cfgserver_model::{Address, GroupName};
+use cfgserver_model::{Address, CollectMap, GroupName};
 
 use super::status::{AddressChange, UntrackedServer};
 use crate::config::{ReadFallback, digest};
@@ -47,7 +47,7 @@ pub(super) struct CurrentServers<'t>(BTreeMap<(String, String), &'t ProxyServer>
 impl<'t> CurrentServers<'t> {
     pub(super) fn new(present: Option<&'t Template>) -> Self {
         let servers = present.into_iter().flat_map(Template::servers);
-        Self(servers.map(|server| (key(server), server)).collect())
+        Self(servers.map(|server| (key(server), server)).collect_map())
     }
 
     /// Returns the server with the same pool and name as `server`.
@@ -173,7 +173,7 @@ impl ServerGroups {
     pub(super) fn with_reads(mut self, pools: &PoolMapping, template: &Template) -> Self {
         let servers = template.servers().iter().enumerate();
         let reads = servers.filter_map(|(index, server)| Some((index, *pools.reads.get(&server.pool)?)));
-        self.reads = reads.collect();
+        self.reads = reads.collect_map();
         self
     }
 

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use cfgserver_model::pools::TopologyServer;
 use cfgserver_model::ring::moved_fraction;
-use cfgserver_model::{Address, Revision};
+use cfgserver_model::{Address, CollectMap, Revision};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -223,7 +223,7 @@ impl TrackedPools {
         let servers = file.servers().iter().filter(|server| server.pool == pool);
         servers
             .map(|server| (server.ring_name(), self.hosts.endpoint(server)))
-            .collect()
+            .collect_map()
     }
 
     /// Whether two topologies produce the same config, apart from primary addresses.
@@ -232,7 +232,7 @@ impl TrackedPools {
             let servers = document.servers.iter();
             servers
                 .map(|server| (server.name.clone(), server.group.clone()))
-                .collect()
+                .collect_map()
         };
         let reads = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.replicas.clone());
         is_same_ring(&one.ring_spec(), &other.ring_spec())
@@ -275,7 +275,7 @@ impl TrackedPools {
     pub(super) fn shapes(&self) -> BTreeMap<String, RingSpec> {
         let followed = self.saved.pools.iter();
         let followed = followed.map(|(pool, document)| (pool.clone(), document.ring_spec()));
-        followed.chain(self.held.clone()).collect()
+        followed.chain(self.held.clone()).collect_map()
     }
 
     /// Returns the topology of every pool in `source`, including those not tracked yet. The error
@@ -314,7 +314,7 @@ impl TrackedPools {
             let servers = document.servers.iter();
             servers.map(move |server| (format!("{pool}/{}", server.name), server.group.to_string()))
         });
-        servers.collect()
+        servers.collect_map()
     }
 
     /// Returns the replicas that may serve a server's reads; `None` if the topology does not
@@ -343,7 +343,9 @@ impl TrackedPools {
         }
         let pools = self.saved.pools.iter();
         let runs = |document: &TrackedTopology| (document.version, document.ring_id());
-        self.running = pools.map(|(pool, document)| (pool.clone(), runs(document))).collect();
+        self.running = pools
+            .map(|(pool, document)| (pool.clone(), runs(document)))
+            .collect_map();
     }
 
     /// Whether a planned change is waiting for the cluster's restart permit.

@@ -15,8 +15,8 @@ use std::time::Duration;
 use cfgserver_client::pending_file;
 use cfgserver_client::pending_file::{PendingFile, Signature};
 use cfgserver_io::clock::Clock;
-use cfgserver_model::Address;
 use cfgserver_model::ring::CharSign;
+use cfgserver_model::{Address, CollectMap};
 use cfgserver_state::proxies::ProxyRouting;
 use named::NamedServers;
 pub(super) use named::names_fault;
@@ -339,7 +339,7 @@ impl ManagedProxy {
         let Ok(Some(present)) = self.present() else { return };
         let addresses = present.servers().iter();
         let addresses = addresses.filter_map(|server| Some((full_name(server), server.primary()?)));
-        self.running_addresses = addresses.collect();
+        self.running_addresses = addresses.collect_map();
         self.ejects = present.pools().any(|pool| present.ejects(pool));
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, net};
-use cfgserver_model::{DurationMs, HostPort, Instant};
+use cfgserver_model::{CollectMap, DurationMs, HostPort, Instant};
 use serde_json::{Map, Value};
 use tokio::io::AsyncReadExt;
 use tracing::{info, warn};
@@ -140,7 +140,7 @@ struct ProxyCounters {
 impl ProxyCounters {
     fn read(document: &[u8]) -> Option<Self> {
         // twemproxy writes names as they are, in any encoding.
-        let document: Map<String, Value> = serde_json::from_str(&String::from_utf8_lossy(document)).ok()?;
+        let document: Map<String, Value> = serde_json::from_slice(String::from_utf8_lossy(document).as_bytes()).ok()?;
         let number = |name: &str| document.get(name)?.as_i64();
         let requests = |pool: &Map<String, Value>| -> u64 {
             let servers = pool.values().filter_map(|server| server.get("requests")?.as_u64());
@@ -151,7 +151,7 @@ impl ProxyCounters {
             .filter_map(|(name, pool)| Some((name, pool.as_object()?)));
         Some(Self {
             started: number("timestamp")?.checked_sub(number("uptime")?)?,
-            requests: pools.map(|(name, pool)| (name.clone(), requests(pool))).collect(),
+            requests: pools.map(|(name, pool)| (name.clone(), requests(pool))).collect_map(),
         })
     }
 
@@ -178,7 +178,7 @@ impl CounterSamples {
             let grown = counted.requests.iter().filter_map(grown);
             grown
                 .map(|(pool, number)| (pool, number.saturating_mul(1_000) / ms))
-                .collect()
+                .collect_map()
         });
         self.0.push_back((counted, at));
         per_second

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_leader::planned_work::{BalanceRequest, PlannedRequest};
+use cfgserver_model::CollectMap;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::PlannedWorkChange;
 use cfgserver_state::sentinel::errors;
@@ -47,15 +48,15 @@ fn cancel(view: &View<'_>) -> Effect {
         .state
         .placement_goals()
         .map(|(group, _)| (group.id, None))
-        .collect();
+        .collect_map();
     let shards = view.state.redis_clusters().map(|cluster| {
         let spread = cluster.work.wishes.iter().filter(|(_, wish)| wish.spreads);
         (
             cluster.name.clone(),
-            spread.map(|(shard, _)| (*shard, None)).collect::<BTreeMap<_, _>>(),
+            spread.map(|(shard, _)| (*shard, None)).collect_map(),
         )
     });
-    let shards: BTreeMap<_, _> = shards.filter(|(_, shards)| !shards.is_empty()).collect();
+    let shards: BTreeMap<_, _> = shards.filter(|(_, shards)| !shards.is_empty()).collect_map();
     if groups.is_empty() && shards.is_empty() {
         return Effect::Reply(Reply::OK);
     }

@@ -211,7 +211,7 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
         write: Write::Planned(Box::new(PlannedRequest::Status)),
         render: Box::new(move |result| {
             let told = match &result {
-                Ok(WriteReply::Told(lines)) => serde_json::from_str(&lines.concat()).ok(),
+                Ok(WriteReply::Told(lines)) => serde_json::from_slice(lines.concat().as_bytes()).ok(),
                 _ => None,
             };
             only(told.unwrap_or(recorded))

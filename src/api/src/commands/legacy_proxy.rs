@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::GroupName;
 use cfgserver_model::pools::PoolName;
+use cfgserver_model::{CollectMap, GroupName};
 use cfgserver_state::State;
 use cfgserver_state::proxies::{ProxyReport, ProxyState};
 use imbl::OrdMap;
@@ -52,7 +52,7 @@ impl Session {
             address: self.peer().to_owned(),
             kind: kind.to_owned(),
             state: ProxyState::Connected,
-            pools: used.into_iter().map(|pool| (pool.clone(), 0)).collect(),
+            pools: used.into_iter().map(|pool| (pool.clone(), 0)).collect_map(),
             ejects: false,
             hangs: false,
             named: false,

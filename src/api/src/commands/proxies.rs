@@ -194,7 +194,7 @@ pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
             Ok(WriteReply::Told(lines)) => {
                 let all = lines
                     .iter()
-                    .filter_map(|line| serde_json::from_str::<ProxyRow>(line).ok());
+                    .filter_map(|line| serde_json::from_slice::<ProxyRow>(line.as_bytes()).ok());
                 rows(&all.collect::<Vec<_>>())
             }
             _ => rows(&own),

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use cfgserver_model::Group;
 use cfgserver_model::pools::{Pool, PoolName};
+use cfgserver_model::{Group, OrderBy};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +89,7 @@ impl GroupList {
         let groups = sources.state.groups_by_name();
         let mut rows: Vec<ListedGroup> = groups.filter_map(|group| listed(sources, group, shared)).collect();
         // The names keep their order.
-        rows.sort_by_key(|listed| listed.row.condition.health);
+        rows.order_by_key(|listed| listed.row.condition.health);
         let most = match shared {
             GroupFilter::Text(_) => FOUND_MAX,
             GroupFilter::Hosts(_) | GroupFilter::Pool(_) | GroupFilter::Only(_) => ROWS_MAX,

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::text::{count_are, count_have, count_with_verb, format_duration};
-use cfgserver_model::{DAY_MS, DurationMs, Node, NodeId, NodeRole, NodeWarnings};
+use cfgserver_model::{CollectMap, DAY_MS, DurationMs, Node, NodeId, NodeRole, NodeWarnings};
 
 use super::drains::is_downtime_expected;
 use super::findings::{finding, note};
@@ -127,7 +127,7 @@ pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
     let all: BTreeMap<NodeId, NodeWarnings> = others
         .map(|peer| (peer.id, peer.complaints))
         .chain([(node.id, own)])
-        .collect();
+        .collect_map();
     let found = COMPLAINT_RULES.iter().filter_map(|(kind, is_told, more, verbs)| {
         let nodes: Vec<NodeId> = all
             .iter()

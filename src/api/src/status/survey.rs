@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_leader::fleet::may_be_in_file;
-use cfgserver_model::{Address, Group, GroupName, Node, NodeId, settings};
+use cfgserver_model::{Address, Group, GroupName, Node, NodeId, OrderBy, settings};
 use cfgserver_relay::JoinedRow;
 use cfgserver_state::{Regions, State, Zones};
 
@@ -125,7 +125,7 @@ impl<'a> FleetSurvey<'a> {
             }
         }
         // The names keep their order.
-        attention.sort_by_key(|row| row.condition.health);
+        attention.order_by_key(|row| row.condition.health);
         let nodes = nodes(sources, &zones);
         let mut others = regions.problems();
         others.extend(recent::problems(sources, &attention));
@@ -239,7 +239,7 @@ fn pools(state: &State, health: &[(&Group, GroupHealth)]) -> Vec<PoolRow> {
         }
     });
     let mut pools: Vec<PoolRow> = pools.collect();
-    pools.sort_by_key(|pool| pool.groups.ok == pool.servers);
+    pools.order_by_key(|pool| pool.groups.ok == pool.servers);
     pools
 }
 
@@ -264,7 +264,7 @@ fn zone_rows(state: &State, hosts: &Hosts, zones: &Zones<'_>) -> Vec<ZoneRow> {
     }
     // Hosts in no zone come last.
     let mut rows: Vec<ZoneRow> = rows.into_values().collect();
-    rows.sort_by_key(|row| row.name.is_empty());
+    rows.order_by_key(|row| row.name.is_empty());
     rows
 }
 
@@ -283,7 +283,7 @@ fn host_rows(sources: &StatusInput<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec
         memory: host.memory(),
     };
     let mut rows: Vec<HostRow> = hosts.iter().map(row).collect();
-    rows.sort_by_key(|row| (std::cmp::Reverse(row.down), std::cmp::Reverse(row.memory.percent())));
+    rows.order_by_key(|row| (std::cmp::Reverse(row.down), std::cmp::Reverse(row.memory.percent())));
     rows
 }
 

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use cfgserver_model::resp::info_fields;
 use cfgserver_model::text::truncate;
 use cfgserver_model::{
-    Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes, NamedReplica,
-    ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
+    Address, AofState, CollectMap, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
+    NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -379,7 +379,7 @@ pub fn keys_per_database(keyspace: &str) -> BTreeMap<u32, u64> {
         let (number, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
         Some((number.parse().ok()?, counts.split(',').next()?.parse().ok()?))
     };
-    keyspace.lines().filter_map(database).collect()
+    keyspace.lines().filter_map(database).collect_map()
 }
 
 #[cfg(test)]

@@ -97,14 +97,14 @@ impl Vote {
         let mut vote = Self {
             key: group.vote_key(),
             verdict: VoteVerdict::Unknown,
-            reach: BTreeSet::new(),
+            reach: Vec::new(),
             fit: Some(BTreeSet::new()),
         };
         for (address, sighting) in sightings {
             if *address == group.primary {
                 vote.verdict = judgement(sighting);
             } else if sighting.verdict == Verdict::Up {
-                vote.reach.insert(*address);
+                vote.reach.push(*address);
             }
         }
         vote
@@ -140,7 +140,7 @@ mod tests {
                 run_id: None,
             },
             verdict,
-            reach: BTreeSet::new(),
+            reach: Vec::new(),
             fit: None,
         })
     }

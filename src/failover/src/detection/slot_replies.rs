@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{AtomicMigration, SlotSize};
+use cfgserver_model::{AtomicMigration, CollectMap, OrderBy, SlotSize};
 
 use super::cluster_replies::read_range;
 
@@ -54,7 +54,7 @@ pub fn parse_migrations(reply: &Reply) -> Vec<AtomicMigration> {
         Some((number("create_time"), migration))
     };
     let mut all: Vec<_> = items(reply).iter().filter_map(read).collect();
-    all.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
+    all.order_by_key(|(time, _)| std::cmp::Reverse(*time));
     all.into_iter().map(|(_, migration)| migration).collect()
 }
 
@@ -80,7 +80,7 @@ pub fn parse_libraries(reply: &Reply) -> BTreeMap<String, Bytes> {
         Reply::Bulk(code) => Some((one.value("library_name")?.as_text()?.to_owned(), code.clone())),
         _ => None,
     };
-    items(reply).iter().filter_map(read).collect()
+    items(reply).iter().filter_map(read).collect_map()
 }
 
 #[cfg(test)]

@@ -28,8 +28,8 @@ pub struct Vote {
     /// Group, epoch and process that the vote is about.
     pub key: VoteKey,
     pub verdict: VoteVerdict,
-    /// The replicas that the node sees Up.
-    pub reach: BTreeSet<Address>,
+    /// The replicas that the node sees Up, in order. Not a set, which would take ten times the memory.
+    pub reach: Vec<Address>,
     /// The replicas that the node would promote if it led; empty while no candidate is needed. `None` from nodes of
     /// older versions.
     #[serde(default)]
@@ -85,7 +85,7 @@ pub struct VoteTable {
 struct NodeVotes {
     sequence: u64,
     refreshed_at: Instant,
-    votes: BTreeMap<GroupId, Vote>,
+    votes: BTreeMap<GroupId, Box<Vote>>,
 }
 
 impl VoteTable {
@@ -163,9 +163,9 @@ impl VoteTable {
                 VoteVerdict::Up => tally.up += 1,
                 VoteVerdict::Unknown => {}
             }
-            tally.reachable.insert(node, vote.reach.clone());
-            let fit = vote.fit.as_ref().unwrap_or(&vote.reach);
-            tally.eligible.insert(node, fit.clone());
+            let reach: BTreeSet<Address> = vote.reach.iter().copied().collect();
+            tally.eligible.insert(node, vote.fit.as_ref().unwrap_or(&reach).clone());
+            tally.reachable.insert(node, reach);
         }
         tally
     }
@@ -183,6 +183,7 @@ impl VoteTable {
         votes_of_node
             .votes
             .get(&key.group)
+            .map(Box::as_ref)
             .filter(|vote| answers(&vote.key, key))
     }
 }
@@ -207,8 +208,8 @@ impl NodeVotes {
         self.refreshed_at = now;
         let mut changed = BTreeSet::new();
         for vote in &report.votes {
-            let before = self.votes.insert(vote.key.group, vote.clone());
-            if before.as_ref() != Some(vote) {
+            let before = self.votes.insert(vote.key.group, Box::new(vote.clone()));
+            if before.as_deref() != Some(vote) {
                 changed.insert(vote.key.group);
             }
         }

@@ -122,7 +122,10 @@ fn fit_replicas(
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
+    use cfgserver_model::Verdict;
+
     use super::*;
 
     const NOW: Instant = Instant(10_000);
@@ -161,6 +164,30 @@ mod tests {
         );
         assert!(reporter.reports_changes());
         assert!(!report(&mut reporter, &[], NOW.plus(30)).whole);
+    }
+
+    #[test]
+    fn a_down_vote_is_refreshed_often() {
+        let state = crate::probing::testing::with_group(&State::default(), 1);
+        let group = state.group_named("group1").unwrap();
+        for is_down in [true, false] {
+            let verdict = if is_down {
+                Verdict::Down { since: NOW }
+            } else {
+                Verdict::Up
+            };
+            let sighting = Sighting {
+                verdict,
+                ..Sighting::default()
+            };
+            let seen = |_| BTreeMap::from([(group.primary, sighting.clone())]);
+            let mut reporter = VoteReporter::new(7);
+            reporter.leadership_changed(true, NOW);
+            reporter.report([group.id].into(), &state, seen, (ClockReading::default(), NOW));
+            reporter.on_ack(Some(&VoteAck::Taken), NOW);
+            let interval_ms = if is_down { REFRESH_MS } else { IDLE_REFRESH_MS };
+            assert_eq!(reporter.due(), Some(NOW.plus(interval_ms)));
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ use std::time::Duration;
 use account::PairStats;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, watch};
-use cfgserver_model::{DurationMs, GroupName, Instant};
+use cfgserver_model::{CollectMap, DurationMs, GroupName, Instant};
 use cfgserver_redis::LinkError;
 use cfgserver_state::keepers::{JoinedReport, KeeperAssignment, RelayPair, StreamCheckReport};
 use outdated::SavedFiles;
@@ -238,11 +238,10 @@ impl Keeper {
     /// Returns the status of this keeper's relays, by joined pool name.
     pub(super) fn joined_reports(&self) -> BTreeMap<String, JoinedReport> {
         let (now, wall, work) = (self.clock.now(), self.clock.wall(), &self.joined);
-        let mut reports = BTreeMap::from_iter(
-            lock(&work.earlier)
-                .iter()
-                .map(|(name, account)| (name.clone(), account.counts(wall))),
-        );
+        let mut reports = lock(&work.earlier)
+            .iter()
+            .map(|(name, account)| (name.clone(), account.counts(wall)))
+            .collect_map();
         for given in lock(&work.given).values() {
             let pair = given.pair.borrow();
             let report = lock(&given.account).report(&pair, now, wall);

@@ -10,7 +10,7 @@ use cfgserver_failover::planner::Order;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, ClockReading, DurationMs, Group, GroupId, HostName, Instant, NodeId, RedisClusterName,
+    Address, ClockReading, CollectMap, DurationMs, Group, GroupId, HostName, Instant, NodeId, RedisClusterName,
     RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
 };
 use cfgserver_redis_cluster::ObservedClusters;
@@ -50,6 +50,10 @@ pub trait LeaderContext: Send + Sync {
     fn now(&self) -> Instant;
     fn times(&self) -> ClockReading;
     fn sleep(&self, time: Duration) -> BoxFuture<'static, ()>;
+    /// Sleeps for at most `period`, to share a wake-up with other periodic work.
+    fn sleep_until_tick(&self, period: Duration) -> BoxFuture<'_, ()> {
+        self.sleep(period)
+    }
     /// Waits while the state has this revision and this node leads this term, until `deadline` at
     /// the latest. May return earlier.
     fn wait_for_change(&self, _seen: (Revision, Term), _deadline: Instant) -> BoxFuture<'_, ()> {
@@ -151,7 +155,7 @@ impl FleetObservations for LeaderObservations<'_> {
             }
             (follows, _) => (address, follows.unwrap_or(true)),
         };
-        rows.into_iter().map(row).collect()
+        rows.into_iter().map(row).collect_map()
     }
 
     fn readers(&self, replica: Address) -> BTreeMap<String, bool> {

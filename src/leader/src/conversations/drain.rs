@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, Group, GroupId, HostName, InstanceConnectInfo, Node, RequestedBy};
+use cfgserver_model::{Address, CollectMap, Group, GroupId, HostName, InstanceConnectInfo, Node, OrderBy, RequestedBy};
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use tracing::info;
 
@@ -46,7 +46,7 @@ pub(super) async fn drain(
             .any(|known| known.kind == DrainBlockerKind::Majority)
         {
             plan.refused.extend(lost_majority(&state, request, &named));
-            plan.refused.sort_by_key(|obstacle| obstacle.kind);
+            plan.refused.order_by_key(|obstacle| obstacle.kind);
         }
         let lacks_copy = || {
             plan.refused
@@ -166,7 +166,7 @@ pub(super) async fn read_settings(
         Some((address, InstanceSettings::read(&replies, context.now())?))
     });
     let settings: Vec<Option<_>> = all(asked).await;
-    settings.into_iter().flatten().collect()
+    settings.into_iter().flatten().collect_map()
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::needs_upgrade;
 use cfgserver_model::resp::{self, Reply};
 use cfgserver_model::{
-    Address, DurationMs, Group, GroupConfig, GroupId, GroupName, InfoText, InstanceConnectInfo, InstanceInfo,
-    RedisClusterName, RequestedBy, Term,
+    Address, CachedInfo, CollectMap, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo,
+    InstanceInfo, RedisClusterName, RequestedBy, Term,
 };
 use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, FleetChange, State};
@@ -244,7 +244,7 @@ async fn ask_cluster_nodes(
             info: info
                 .as_ref()
                 .and_then(Reply::as_text)
-                .map(|text| InfoText::new(text.as_bytes())),
+                .map(|text| CachedInfo::new(text.as_bytes())),
             ..InstancePlanInfo::default()
         };
         (address, found)
@@ -324,7 +324,7 @@ async fn ask_for_sentinels(
         Some((address, found))
     });
     let found: Vec<Option<_>> = all(asked).await;
-    found.into_iter().flatten().collect()
+    found.into_iter().flatten().collect_map()
 }
 
 /// The instances of new groups that `is_asked` selects.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::QueryError;
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
+use cfgserver_model::{Address, CollectMap, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
 use tracing::info;
 
@@ -119,7 +119,8 @@ impl JoinQueryResults {
 /// Queries joining instances and the primaries of their groups. Avoids order connections, because
 /// opening one would close that of a running visit.
 pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, Address)>) -> JoinQueryResults {
-    let groups: BTreeMap<GroupId, Arc<Group>> = joining.iter().map(|(group, _)| (group.id, group.clone())).collect();
+    let groups: BTreeMap<GroupId, Arc<Group>> =
+        joining.iter().map(|(group, _)| (group.id, group.clone())).collect_map();
     let primaries = groups.into_values().map(|group| async move {
         let login = InstanceConnectInfo::new(group.primary, &group.config);
         let asked = access::ask(context, login, Vec::new(), PermissionTrials::No).await;

@@ -37,7 +37,7 @@ pub async fn watch_keepers(context: &dyn LeaderContext, term: Term) {
         count(context, &mut wanted).await;
         look(context).await;
         let looked_at = context.now();
-        context.sleep(POLL_INTERVAL).await;
+        context.sleep_until_tick(POLL_INTERVAL).await;
         // A node that has stood still has heard nobody: that does not make the keepers silent.
         if Duration::from_millis(context.now().since(looked_at)) > 2 * POLL_INTERVAL {
             context.sleep(REPORT_GRACE_PERIOD).await;

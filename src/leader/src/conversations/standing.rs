@@ -9,7 +9,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderAuthority, Role, Term, Verdict};
+use cfgserver_model::{
+    Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderAuthority, OrderBy, Role, Term, Verdict,
+};
 use cfgserver_state::{Command, State};
 use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
@@ -76,7 +78,7 @@ impl OtherClusterSearch {
             instances.rotate_left(skipped);
             instances.truncate(ASKED_AGAIN);
         }
-        instances.sort_by_key(|login| Some(login.address) != self.seen_at);
+        instances.order_by_key(|login| Some(login.address) != self.seen_at);
         let found = find_others(context, instances).await;
         if let Some((at, others)) = found {
             (self.seen_at, self.gone_since) = (Some(at), None);
@@ -115,7 +117,7 @@ fn answering<'a>(
             }
         }
     }
-    instances.sort_by_key(|(is_primary, _)| *is_primary);
+    instances.order_by_key(|(is_primary, _)| *is_primary);
     let instances: Vec<InstanceConnectInfo> = instances.into_iter().map(|(_, login)| login).collect();
     (!instances.is_empty() || !has_groups).then_some(instances)
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind};
 use cfgserver_model::text::closest;
-use cfgserver_model::{Address, Group, GroupConfig, GroupMode, GroupName, Quarantine, QuarantineKind, RedisCluster};
+use cfgserver_model::{
+    Address, CollectMap, Group, GroupConfig, GroupMode, GroupName, Quarantine, QuarantineKind, RedisCluster,
+};
 use cfgserver_state::{AppliedGroup, NewGroup, State};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
@@ -135,7 +137,7 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
     if observed || known.is_none() && !wanted.hosts.is_empty() {
         let applied = AppliedGroup {
             instances: wanted.instances.clone(),
-            hosts: wanted.hosts.iter().cloned().collect(),
+            hosts: wanted.hosts.iter().cloned().collect_map(),
             own: own.clone(),
             observed,
         };
@@ -200,7 +202,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, group: &Arc
     if !wanted.instances.is_empty() && !draft.request.is_about_settings() {
         instances::plan(draft, group, &wanted.instances, last.as_deref());
         applied.instances.clone_from(&wanted.instances);
-        applied.hosts = wanted.hosts.iter().cloned().collect();
+        applied.hosts = wanted.hosts.iter().cloned().collect_map();
     }
     // A group of an earlier version may have one. A nightly apply must not begin to fail for that.
     let members = group.members.iter();

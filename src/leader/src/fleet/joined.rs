@@ -7,7 +7,7 @@ use cfgserver_failover::detection::{keys_per_database, parse_info};
 use cfgserver_model::pools::{JoinedPair, Pool, PoolConfig, PoolName, PoolServer};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size, shell};
-use cfgserver_model::{Address, Group, GroupName, InstanceConnectInfo, InstanceInfo};
+use cfgserver_model::{Address, CollectMap, Group, GroupName, InstanceConnectInfo, InstanceInfo};
 use cfgserver_relay::{has_expired_events, with_key_events};
 use cfgserver_state::keepers::EXAMPLES_MAX;
 use cfgserver_state::{AppliedJoined, Regions, State};
@@ -146,7 +146,12 @@ fn refuse(draft: &mut FleetPlanDraft<'_>, name: &PoolName, why: impl std::fmt::D
 /// change applied; only that has the regions of new groups.
 pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let (state, request) = (draft.state, draft.request);
-    let mut all = BTreeMap::from_iter(after.joins().pools.iter().map(|(name, joined)| (name, &joined.pools)));
+    let mut all = after
+        .joins()
+        .pools
+        .iter()
+        .map(|(name, joined)| (name, &joined.pools))
+        .collect_map();
     all.extend(
         request
             .fleet
@@ -286,8 +291,13 @@ fn sides<'a>(
 /// Returns why the two pools would not map each key to servers of the same name, in groups that
 /// hold the same keys.
 fn ring_fault(one: &Pool, other: &Pool) -> Option<String> {
-    let [own, others] =
-        [one, other].map(|pool| BTreeMap::from_iter(pool.config.servers.iter().map(|server| (&server.name, server))));
+    let [own, others] = [one, other].map(|pool| {
+        pool.config
+            .servers
+            .iter()
+            .map(|server| (&server.name, server))
+            .collect_map()
+    });
     let names = format!("pools {} and {}", one.name, other.name);
     if one.config.rules != other.config.rules {
         return Some(format!("{names} differ in hash, distribution or hash-tag"));
@@ -422,7 +432,13 @@ fn release_fault(draft: &FleetPlanDraft<'_>, sides: [(&Pool, &str); 2]) -> Optio
         let all = instances(draft.state, draft.request, &server.group).into_iter();
         Vec::from_iter(all.filter_map(|address| Some(&draft.input.joined.get(&address)?.as_ref().ok()?.info.release)))
     };
-    let twins = BTreeMap::from_iter(sides[1].0.config.servers.iter().map(|server| (&server.name, server)));
+    let twins = sides[1]
+        .0
+        .config
+        .servers
+        .iter()
+        .map(|server| (&server.name, server))
+        .collect_map();
     sides[0].0.config.servers.iter().find_map(|server| {
         let (own, others) = (releases(server), releases(twins.get(&server.name)?));
         let mut across = own.iter().flat_map(|one| others.iter().map(move |other| (one, other)));

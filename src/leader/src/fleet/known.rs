@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, TABLE};
-use cfgserver_model::{Endpoint, GroupConfig, GroupName, Setting, SettingOverrides};
+use cfgserver_model::{CollectMap, Endpoint, GroupConfig, GroupName, Setting, SettingOverrides};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ impl KnownFleet {
         });
         // Only `apply` changes pools and what groups inherit.
         let applied = file.map(|_| Fleet {
-            groups: groups.collect(),
+            groups: groups.collect_map(),
             ..present.clone()
         });
         Self {

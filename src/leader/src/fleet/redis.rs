@@ -8,7 +8,7 @@ use cfgserver_model::redis_settings::{
     new_disruptions,
 };
 use cfgserver_model::text::{count, count_are, count_with_verb, shell};
-use cfgserver_model::{Address, Group, GroupName, InfoText, RedisCluster, SettingOverrides, ValueChange};
+use cfgserver_model::{Address, CachedInfo, CollectMap, Group, GroupName, RedisCluster, SettingOverrides, ValueChange};
 use cfgserver_state::{RolloutOptions, SettingSource, State};
 
 use super::RefusalCode;
@@ -30,7 +30,7 @@ pub struct InstancePlanInfo {
     /// Used memory and memory limit, in bytes. A limit of 0 means unlimited.
     pub memory: Option<(u64, u64)>,
     /// The text of the instance's last INFO.
-    pub info: Option<InfoText>,
+    pub info: Option<CachedInfo>,
     /// A foreign Sentinel that monitors the instance's group.
     pub foreign_sentinel: Option<Address>,
     /// Whether the instance must be upgraded before it can load its primary's data.
@@ -40,7 +40,7 @@ pub struct InstancePlanInfo {
 impl InstancePlanInfo {
     /// Returns the instance's restrictions under its current settings, and under `values`.
     fn stops(&self, seen: &ObservedSettings, values: &DesiredSettings) -> [BTreeSet<SettingDisruption>; 2] {
-        let info = self.info.as_ref().map(InfoText::to_bytes).unwrap_or_default();
+        let info = self.info.as_ref().map(CachedInfo::to_bytes).unwrap_or_default();
         let present = |name: &str| seen.value(redis_settings::find(name)?.name).map(str::to_owned);
         let wanted = |name: &str| {
             let wanted = values.get(redis_settings::find(name)?.name);
@@ -59,7 +59,7 @@ pub fn settings_to_query(state: &State, request: &super::FleetRequest) -> Desire
     let fleet = &request.fleet;
     let passed_on = std::iter::once(&fleet.defaults).chain(fleet.pool_settings.values());
     let own = fleet.groups.values().map(|group| &group.own);
-    let mut asked: DesiredSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect();
+    let mut asked: DesiredSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect_map();
     let present = state
         .defaults()
         .into_iter()
@@ -209,7 +209,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
         let values: DesiredSettings = wanted
             .iter()
             .map(|(name, (value, _))| ((*name).to_owned(), (*value).to_owned()))
-            .collect();
+            .collect_map();
         let Some(before) = draft.state.group(group.id) else {
             // What its instances do not do now is not known.
             let value = |name: &str| values.get(redis_settings::find(name)?.name).cloned();

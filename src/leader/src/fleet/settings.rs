@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, SettingSpec, TABLE};
-use cfgserver_model::{Group, GroupConfig, GroupName, Setting, SettingOverrides, Timestamp, ValueChange};
+use cfgserver_model::{CollectMap, Group, GroupConfig, GroupName, Setting, SettingOverrides, Timestamp, ValueChange};
 use cfgserver_state::{AppliedGroup, OwnSettingsChange, State};
 
 use super::plan::FleetPlanDraft;
@@ -330,7 +330,7 @@ fn difference(wanted: &SettingOverrides, present: &SettingOverrides) -> SettingO
         .filter(|(name, value)| present.redis.get(*name) != Some(value));
     SettingOverrides {
         settings: values.flatten().cloned().collect(),
-        redis: redis.map(|(name, value)| (name.clone(), value.clone())).collect(),
+        redis: redis.map(|(name, value)| (name.clone(), value.clone())).collect_map(),
     }
 }
 

@@ -42,7 +42,8 @@ const MOVED_PROPOSAL_MS: DurationMs = 5;
 #[derive(Debug)]
 pub struct LeaderEngine<R> {
     since: Instant,
-    planner_states: BTreeMap<GroupId, PlannerState>,
+    /// Boxed, because the nodes of a map with ascending keys stay half empty.
+    planner_states: BTreeMap<GroupId, Box<PlannerState>>,
     /// The state that was last scanned for changes.
     scanned: Arc<State>,
     scanned_at: Instant,
@@ -173,7 +174,7 @@ impl<R> LeaderEngine<R> {
         let work_at = self.work.next_poll_at(&self.scanned);
         let moments = [self.timers.next(), self.votes_expire_at, scan_at, work_at];
         let wake_at = moments.into_iter().flatten().chain(has_news.then_some(now)).min();
-        let latest = now.plus(SLEEP_MS_MAX);
+        let latest = now.next_multiple_of(SLEEP_MS_MAX);
         wake_at.map_or(latest, |at| at.min(latest)).max(now.plus(1))
     }
 
@@ -224,7 +225,7 @@ impl<R> LeaderEngine<R> {
         let mut memory = self
             .planner_states
             .remove(&id)
-            .unwrap_or_else(|| PlannerState::new(self.since));
+            .unwrap_or_else(|| Box::new(PlannerState::new(self.since)));
         for address in self.connections.close_outdated(group, &mut self.actions) {
             memory.link_closed(address);
         }
@@ -464,14 +465,14 @@ impl<R> LeaderEngine<R> {
     /// Handles `CFG EXPLAIN`: describes a group as the next plan would evaluate it.
     pub fn explain(&self, input: &PlannerInput<'_>, voices: &VerdictsByNode, now: Instant) -> Vec<String> {
         let known = self.planner_states.get(&input.group.id).cloned();
-        let mut memory = known.unwrap_or_else(|| PlannerState::new(self.since));
+        let mut memory = known.unwrap_or_else(|| Box::new(PlannerState::new(self.since)));
         memory.observe(input, now);
         planner::explain(input, &memory, Some(voices), now)
     }
 
     /// Returns the planner's state for a group.
     pub fn planner_state(&self, id: GroupId) -> Option<&PlannerState> {
-        self.planner_states.get(&id)
+        self.planner_states.get(&id).map(Box::as_ref)
     }
 
     /// Whether any order is in flight or queued.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::redis_settings::{find, is_per_instance, is_secret};
-use cfgserver_model::{Address, GroupName};
+use cfgserver_model::{Address, CollectMap, GroupName, OrderBy};
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +67,7 @@ impl ConfigSurvey {
     pub fn add(&mut self, place: &SurveyedInstance, settings: Vec<(String, String)>) {
         self.instances += 1;
         // Redis replies with each name that a setting has.
-        let own: BTreeMap<String, String> = settings.into_iter().filter_map(readable).collect();
+        let own: BTreeMap<String, String> = settings.into_iter().filter_map(readable).collect_map();
         for (name, value) in own {
             let values = self.settings.entry(name).or_default();
             if values.len() == VALUES_MAX && !values.contains_key(&value) {
@@ -95,11 +95,11 @@ impl ConfigSurvey {
                 row.value = shown(&name, &value);
                 // Instances answer in any order.
                 row.places
-                    .sort_by(|one, other| (&one.group, one.address).cmp(&(&other.group, other.address)));
+                    .order_by(|one, other| (&one.group, one.address).cmp(&(&other.group, other.address)));
                 row
             };
             let mut values: Vec<ValueRow> = values.into_iter().map(value).collect();
-            values.sort_by_key(|row| std::cmp::Reverse(row.instances));
+            values.order_by_key(|row| std::cmp::Reverse(row.instances));
             SettingRow { name, values }
         };
         self.silent.sort();

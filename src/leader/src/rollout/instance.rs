@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::QueryError;
 use cfgserver_model::redis_settings::{RedisSetting, find};
-use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant};
+use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderBy};
 use cfgserver_state::State;
 
 use crate::rollout::{DesiredSettings, RolloutTarget};
@@ -77,7 +77,7 @@ impl ObservedSettings {
         };
         let mut differences: Vec<SettingMismatch> = wanted.iter().filter_map(difference).collect();
         // A lower maxmemory deletes keys at once, by the policy of that moment: the new policy must hold before.
-        differences.sort_by_key(|one| one.setting.name == "maxmemory");
+        differences.order_by_key(|one| one.setting.name == "maxmemory");
         differences
     }
 

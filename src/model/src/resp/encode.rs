@@ -121,10 +121,12 @@ fn put_ipv4(ip: Ipv4Addr, out: &mut BytesMut) {
             text[length] = b'.';
             length += 1;
         }
-        let mut digits = [0; DIGITS_MAX];
-        let digits = decimal(part.into(), &mut digits);
-        text[length..length + digits.len()].copy_from_slice(digits);
-        length += digits.len();
+        for (least, digit) in [(100, part / 100), (10, part / 10 % 10), (0, part % 10)] {
+            if part >= least {
+                text[length] = b'0' + digit;
+                length += 1;
+            }
+        }
     }
     put_bulk(&text[..length], out);
 }
@@ -163,6 +165,11 @@ fn decimal(number: u64, buffer: &mut [u8; DIGITS_MAX]) -> &[u8] {
 
 /// Appends a header line. Every element of every reply has one, so the digits are written without `format!`.
 fn put_header(kind: u8, number: i64, out: &mut BytesMut) {
+    match u8::try_from(number) {
+        Ok(number @ 0..10) => return out.put_slice(&[kind, b'0' + number, b'\r', b'\n']),
+        Ok(number @ 10..100) => return out.put_slice(&[kind, b'0' + number / 10, b'0' + number % 10, b'\r', b'\n']),
+        _ => {}
+    }
     let mut line = [0; HEADER_BYTES_MAX];
     let mut start = line.len() - 2;
     line[start..].copy_from_slice(b"\r\n");

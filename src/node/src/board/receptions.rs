@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceUsers, RequiredCommand};
+use cfgserver_model::{
+    Address, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceUsers, RequiredCommand,
+};
 
 /// The latest access check of each instance: denied commands and ACL users.
 #[derive(Default)]
@@ -68,7 +70,7 @@ impl AccessChecks {
             members.filter(|(address, (login, _))| *login == InstanceConnectInfo::new(**address, &group.config));
         current
             .map(|(address, (_, refused))| (*address, refused.clone()))
-            .collect()
+            .collect_map()
     }
 
     /// Returns, for each member, the primary's ACL users that the member lacks.
@@ -82,6 +84,6 @@ impl AccessChecks {
             let users: BTreeSet<&str> = logins.missing_from(primary).collect();
             (*address, users.into_iter().map(str::to_owned).collect::<Vec<_>>())
         });
-        lacking.filter(|(_, users)| !users.is_empty()).collect()
+        lacking.filter(|(_, users)| !users.is_empty()).collect_map()
     }
 }

@@ -85,6 +85,10 @@ impl LeaderContext for LeaderState {
         Box::pin(tokio::time::sleep(time))
     }
 
+    fn sleep_until_tick(&self, period: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.clock.sleep_until_tick(period))
+    }
+
     fn wait_for_change(&self, (revision, term): (Revision, Term), deadline: Instant) -> BoxFuture<'_, ()> {
         let (mut revisions, mut leadership) = (self.board.watch_revision(), self.proposals.leadership());
         Box::pin(async move {

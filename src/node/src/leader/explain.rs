@@ -2,7 +2,7 @@
 
 use cfgserver_failover::planner::{PlannerInput, VerdictsByNode};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_model::Group;
+use cfgserver_model::{CollectMap, Group};
 
 use crate::leader::leadership::Leader;
 use crate::leader::operator_requests::OperatorResponder;
@@ -18,7 +18,7 @@ impl Leader {
             let mut votes = self.shared.votes();
             let votes = votes.of(self.term);
             let voice = |node| (node, votes.verdict_of(node, &key, now));
-            let voices: VerdictsByNode = state.electorate().map(voice).collect();
+            let voices: VerdictsByNode = state.electorate().map(voice).collect_map();
             (votes.tally(&key, state.electorate(), now), voices)
         };
         let input = PlannerInput {

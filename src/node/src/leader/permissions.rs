@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cfgserver_leader::conversations::OrderError;
 use cfgserver_model::{
-    Address, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, RunId, Sightings as _,
+    Address, CollectMap, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, Sightings as _,
 };
 use cfgserver_state::State;
 use futures_util::future::BoxFuture;
@@ -46,10 +46,8 @@ type AccessCheckOutcome = (
 /// Schedule of the next access check for each instance.
 #[derive(Default)]
 struct AccessCheckSchedule {
-    targets: BTreeMap<InstanceKey, (InstanceConnectInfo, Instant)>,
-    /// Run id of each checked instance. A restarted process may lack users that were never
-    /// persisted.
-    processes: BTreeMap<InstanceKey, Option<RunId>>,
+    /// The group of each instance, and when its check is due.
+    targets: BTreeMap<InstanceKey, (Arc<Group>, Instant)>,
     queue: BTreeSet<(Instant, InstanceKey)>,
     /// Instances that refuse to list their users, with the time of the refusal.
     secretive: BTreeMap<InstanceKey, Instant>,
@@ -61,10 +59,9 @@ impl AccessCheckSchedule {
     fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<InstanceKey> {
         let members = group.into_iter().flat_map(|group| {
             let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
-            ours.map(|(address, _)| InstanceConnectInfo::new(*address, &group.config))
+            ours.map(move |(address, _)| ((id, *address), group))
         });
-        let wanted: BTreeMap<InstanceKey, InstanceConnectInfo> =
-            members.map(|target| ((id, target.address), target)).collect();
+        let wanted = members.collect_map();
         let known = self.targets.range((id, Address::MIN)..).map(|(place, _)| place);
         let known = known.take_while(|(group, _)| *group == id);
         let gone: Vec<InstanceKey> = known.filter(|place| !wanted.contains_key(place)).copied().collect();
@@ -73,24 +70,35 @@ impl AccessCheckSchedule {
                 self.queue.remove(&(due, *place));
             }
             self.secretive.remove(place);
-            self.processes.remove(place);
         }
-        for (place, target) in wanted {
-            let process = group.and_then(|group| group.members.get(&place.1)?.run_id.clone());
-            let is_same = self.processes.insert(place, process.clone()) == Some(process);
-            if !is_same || self.targets.get(&place).is_none_or(|(known, _)| *known != target) {
-                self.secretive.remove(&place);
-                self.set(place, target, now);
+        for (place, group) in wanted {
+            // A restarted process may lack users that were never persisted.
+            let checked = |group: &Group| {
+                let process = group.members.get(&place.1).map(|member| member.run_id.clone());
+                (process, InstanceConnectInfo::new(place.1, &group.config))
+            };
+            match self.targets.get_mut(&place) {
+                Some((known, _)) if checked(known) == checked(group) => *known = group.clone(),
+                _ => {
+                    self.secretive.remove(&place);
+                    self.set(place, group.clone(), now);
+                }
             }
         }
         gone
     }
 
-    fn set(&mut self, place: InstanceKey, target: InstanceConnectInfo, due: Instant) {
-        if let Some((_, before)) = self.targets.insert(place, (target, due)) {
+    fn set(&mut self, place: InstanceKey, group: Arc<Group>, due: Instant) {
+        if let Some((_, before)) = self.targets.insert(place, (group, due)) {
             self.queue.remove(&(before, place));
         }
         self.queue.insert((due, place));
+    }
+
+    fn reschedule(&mut self, place: InstanceKey, due: Instant) {
+        if let Some((group, _)) = self.targets.get(&place) {
+            self.set(place, group.clone(), due);
+        }
     }
 
     /// Whether the next check of an instance should also list its users.
@@ -102,9 +110,14 @@ impl AccessCheckSchedule {
     /// Returns the next instance that is due, and reschedules it one regular interval ahead.
     fn take(&mut self, now: Instant) -> Option<(InstanceKey, InstanceConnectInfo)> {
         let (_, place) = self.queue.first().copied().filter(|(due, _)| *due <= now)?;
-        let target = self.targets.get(&place)?.0.clone();
-        self.set(place, target.clone(), now.plus(CHECK_INTERVAL_MS));
-        Some((place, target))
+        self.reschedule(place, now.plus(CHECK_INTERVAL_MS));
+        Some((place, self.target(&place)?))
+    }
+
+    /// Returns how to connect to an instance; `None` if it is not checked.
+    fn target(&self, place: &InstanceKey) -> Option<InstanceConnectInfo> {
+        let (group, _) = self.targets.get(place)?;
+        Some(InstanceConnectInfo::new(place.1, &group.config))
     }
 }
 
@@ -154,7 +167,7 @@ pub(super) async fn run(shared: Arc<LeaderState>) {
 
 fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, told): AccessCheckOutcome) {
     // The instance was removed, or checked with another login.
-    if rounds.targets.get(&place).is_none_or(|(known, _)| *known != target) {
+    if rounds.target(&place).as_ref() != Some(&target) {
         return;
     }
     match told {
@@ -169,10 +182,10 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
             let state = shared.board.state();
             let lacking = state.group(place.0).map(|group| shared.board.lacking_logins(group));
             if lacking.is_some_and(|lacking| lacking.contains_key(&place.1)) {
-                rounds.set(place, target, now.plus(RETRY_MS));
+                rounds.reschedule(place, now.plus(RETRY_MS));
             }
         }
         // Earlier results stay. The probe reports why the instance does not answer.
-        Ok(None) | Err(_) => rounds.set(place, target, shared.clock.now().plus(RETRY_MS)),
+        Ok(None) | Err(_) => rounds.reschedule(place, shared.clock.now().plus(RETRY_MS)),
     }
 }

@@ -14,7 +14,7 @@ use cfgserver_leader::leadership::OtherClusterNodes;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
-    HostName, InstanceAccess, InstanceConnectInfo, LossCount, MyId, NodeId, NodeLostWritesFile, OwnCluster,
+    HostName, InstanceAccess, InstanceConnectInfo, LossCount, MyId, NodeId, NodeLostWritesFile, OrderBy, OwnCluster,
     RequestedBy, Term,
 };
 use cfgserver_raft::consensus::{Leadership, RaftHandle};
@@ -59,7 +59,7 @@ impl DnsResolver for SystemResolver {
         Box::pin(async move {
             let mut ips = net::resolve(host, limit).await.map_err(|error| error.to_string())?;
             ips.iter_mut().for_each(|ip| *ip = ip.to_canonical());
-            ips.sort_by_key(IpAddr::is_ipv6);
+            ips.order_by_key(IpAddr::is_ipv6);
             ips.dedup();
             Ok(ips)
         })

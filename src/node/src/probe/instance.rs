@@ -25,15 +25,21 @@ pub(super) struct InstanceProbeTask {
 }
 
 impl InstanceProbeTask {
-    /// Probes the instance until `stop` is cancelled, which is checked whenever the context
-    /// changes.
+    /// Probes the instance from `start_at` until `stop` is cancelled, which is then checked whenever
+    /// the context changes.
     pub(super) async fn run(
         shared: Arc<ProbeState>,
         context: Arc<watch::Sender<GroupContext>>,
         address: Address,
+        start_at: Instant,
         stop: CancellationToken,
     ) {
         let clock = shared.clock;
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = clock.sleep_until(start_at) => {}
+        }
         // Kept from turn to turn, like the sleep: most of them change nothing about it.
         let mut next = pin!(next_context(context.subscribe()));
         let mut instance = Self::new(shared, context, address);

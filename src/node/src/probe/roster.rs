@@ -130,14 +130,8 @@ impl Roster {
         watched.members.insert(address, stop.clone());
         let (shared, context) = (self.shared.clone(), watched.context.clone());
         let on = self.shared.runtime.handle().clone();
-        self.tasks.spawn_on("probe-instance", &on, async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = shared.clock.sleep_until(at) => {}
-            }
-            InstanceProbeTask::run(shared, context, address, stop).await;
-        });
+        let task = InstanceProbeTask::run(shared, context, address, at, stop);
+        self.tasks.spawn_on("probe-instance", &on, task);
     }
 
     /// Wakes an instance's probe task because an order wants to borrow its connection.

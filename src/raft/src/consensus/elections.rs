@@ -194,16 +194,17 @@ impl ConsensusCore {
             self.clock.sleep_until(elections.promised_until.plus(spread_ms())).await;
         }
         self.end_promise().await;
-        let mut receiver = self.raft.metrics();
+        // Unlike the full metrics, these do not change with every reply to a leader's heartbeat.
+        let mut role = self.raft.server_metrics();
         let mut awaited = elections.awaited.subscribe();
         let mut retired = elections.retired.subscribe();
         let mut writes = self.durable.watch_vote_write();
         let mut writes_since = None;
         let mut failures = FailedElections::default();
         let mut pause_until: Option<Instant> = None;
-        let mut led = None;
+        let (mut led, mut allowed) = (None, None);
         loop {
-            let metrics = receiver.borrow_watched().clone();
+            let metrics = self.metrics();
             let now = self.clock.now();
             let leads = metrics.state == ServerState::Leader;
             if leads && led != Some(metrics.current_term) {
@@ -227,10 +228,13 @@ impl ConsensusCore {
             }
             let awaits = *awaited.borrow_and_update() > 0 && !defects::is_on(Mutation::LateVoteDropped);
             let may_stand = !awaits && writes_since.is_none() && pause_until.is_none() && !*retired.borrow_and_update();
-            self.raft.runtime_config().elect(may_stand);
+            // Each call wakes openraft, which then reports its metrics and wakes this loop.
+            if allowed.replace(may_stand) != Some(may_stand) {
+                self.raft.runtime_config().elect(may_stand);
+            }
             tokio::select! {
                 biased;
-                changed = receiver.changed() => if changed.is_err() { return },
+                changed = role.changed() => if changed.is_err() { return },
                 _ = awaited.changed() => {}
                 _ = writes.changed() => {}
                 _ = retired.changed() => {}

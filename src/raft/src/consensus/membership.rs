@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
-use cfgserver_model::{Node, NodeId, NodeRole, RequestedBy};
+use cfgserver_model::{Node, NodeId, NodeRole, OrderBy, RequestedBy};
 use cfgserver_state::State;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};
@@ -484,6 +484,6 @@ fn stays(id: NodeId, silent: &[NodeId]) -> String {
 pub(super) fn successors(me: NodeId, metrics: &Metrics) -> Vec<NodeId> {
     let mut voters: Vec<_> = metrics.membership_config.voter_ids().filter(|id| *id != me).collect();
     let rank = |id| (answered(metrics, id, RECENT_ACK), matched(metrics, id), id);
-    voters.sort_by_key(|id| std::cmp::Reverse(rank(*id)));
+    voters.order_by_key(|id| std::cmp::Reverse(rank(*id)));
     voters
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::lock;
-use cfgserver_model::{Instant, NodeId};
+use cfgserver_model::{CollectMap, Instant, NodeId};
 use cfgserver_state::{Command, LEVEL};
 use futures_util::future::{BoxFuture, join_all};
 use openraft::ServerState;
@@ -56,6 +56,7 @@ impl ConsensusCore {
 
     async fn follow_metrics(&self) {
         let mut receiver = self.raft.metrics();
+        let mut noted = None;
         loop {
             let metrics = receiver.borrow_watched().clone();
             if let Err(fatal) = &metrics.running_state {
@@ -66,6 +67,10 @@ impl ConsensusCore {
                 return self.fail(NodeFailure::Fatal(fatal.to_string()));
             }
             self.note(&metrics);
+            let progress = Some((*metrics.membership_config.log_id(), metrics.last_applied));
+            if std::mem::replace(&mut noted, progress) != progress {
+                self.note_members(&metrics);
+            }
             if receiver.changed().await.is_err() {
                 return;
             }
@@ -98,12 +103,11 @@ impl ConsensusCore {
             info!(target: "cfgserver::raft", leader = leadership.leader, term = leadership.term, me = leadership.is_leader,
                 "leadership");
         }
-        self.note_members(metrics);
     }
 
     fn note_members(&self, metrics: &Metrics) {
         let members = metrics.membership_config.nodes();
-        let incarnations = members.map(|(id, node)| (*id, node.incarnation.clone())).collect();
+        let incarnations = members.map(|(id, node)| (*id, node.incarnation.clone())).collect_map();
         self.local
             .set_nodes(incarnations, self.feed.state().header().removed.clone());
         let is_member = |id| metrics.membership_config.get_node(&id).is_some();
@@ -116,6 +120,7 @@ impl ConsensusCore {
     /// On the leader: records Raft's membership and the id of the cluster in the replicated state.
     async fn reconcile(&self) {
         let mut receiver = self.raft.metrics();
+        let mut membership = self.raft.server_metrics();
         let mut leadership = self.leadership.subscribe();
         let mut understood = CommonLevelTracker::default();
         loop {
@@ -145,9 +150,12 @@ impl ConsensusCore {
                 self.end_joint().await;
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
+            // Otherwise only a new membership needs a command, and the metrics change with every heartbeat.
+            let is_unsettled = !is_committed(&metrics) || self.feed.state().header().level < LEVEL;
             tokio::select! {
                 biased;
-                changed = receiver.changed() => if changed.is_err() { return },
+                changed = receiver.changed(), if leads && is_unsettled => if changed.is_err() { return },
+                changed = membership.changed(), if leads => if changed.is_err() { return },
                 _ = leadership.changed() => {}
                 () = self.clock.sleep_until_tick(RECONCILE_INTERVAL) => {}
             }

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use cfgserver_state::decode_exact;
+use cfgserver_state::{decode_exact, encode_after};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -15,11 +15,8 @@ use crate::storage::{MetaKey, Store};
 /// The only format so far.
 const FORMAT: u8 = 1;
 
-#[expect(clippy::expect_used, reason = "plain data written to memory has no way to fail")]
 pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = vec![FORMAT];
-    rmp_serde::encode::write_named(&mut bytes, value).expect("a record is plain data, which always encodes");
-    bytes
+    encode_after(&[FORMAT], value)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {

@@ -18,7 +18,7 @@ use super::shared::ConsensusCore;
 use crate::storage::DiskSpace;
 
 /// Interval at which the leader checks whether low disk space requires a leadership transfer.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Backoff after a failed leadership transfer.
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum delay before a follower with a full disk rejects an append.

@@ -11,7 +11,7 @@ use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, watch};
 use cfgserver_model::release::Release;
-use cfgserver_model::{DurationMs, Instant, Node, NodeId, NodeRole, NodeWarnings, RequestedBy, Term};
+use cfgserver_model::{CollectMap, DurationMs, Instant, Node, NodeId, NodeRole, NodeWarnings, RequestedBy, Term};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 
@@ -295,5 +295,5 @@ pub(super) fn nodes_of(metrics: &Metrics) -> BTreeMap<NodeId, Node> {
             };
             (*id, node)
         })
-        .collect()
+        .collect_map()
 }

@@ -12,7 +12,7 @@ use crate::peers::RoundTrip;
 
 // Times for the usual round trip ([`RoundTrip`]).
 
-const HEARTBEAT_MS: u64 = 100;
+const HEARTBEAT_MS: u64 = 125;
 const ELECTION_MIN_MS: u64 = 300;
 /// The maximum election timeout, which is also the leader lease.
 const LEASE_MS: u64 = 550;

@@ -19,8 +19,8 @@ use cfgserver_io::net::Stream;
 use cfgserver_io::random;
 use cfgserver_model::resp::{Reply, encode_request};
 use cfgserver_model::{ClusterId, NodeId};
-use cfgserver_state::decode_exact;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
+use cfgserver_state::{decode_exact, encode_after};
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
@@ -356,9 +356,8 @@ fn nonce() -> io::Result<Bytes> {
     Ok(Bytes::copy_from_slice(&random::bytes::<32>()?))
 }
 
-#[expect(clippy::expect_used, reason = "plain data written to memory has no way to fail")]
 pub(super) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("a greeting is plain data, which always encodes")
+    encode_after(&[], value)
 }
 
 pub(super) fn unpack<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> io::Result<T> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, DurationMs, GroupConfig, GroupName, Instant, RunId, Timestamp, is_default};
+use cfgserver_model::{Address, DurationMs, GroupConfig, GroupName, Instant, OrderBy, RunId, Timestamp, is_default};
 use serde::{Deserialize, Serialize};
 
 use super::{KeeperAssignment, KeeperRegistry, login};
@@ -232,7 +232,7 @@ pub fn add_counts(all: &mut BTreeMap<String, u64>, more: &BTreeMap<String, u64>)
 /// Merges `more` into `all`, keeping only the newest examples.
 pub fn add_examples(all: &mut Vec<KeyExample>, more: impl IntoIterator<Item = KeyExample>) {
     all.extend(more);
-    all.sort_by_key(|example| std::cmp::Reverse(example.at));
+    all.order_by_key(|example| std::cmp::Reverse(example.at));
     all.truncate(EXAMPLES_MAX);
 }
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Address, DurationMs, Instant, NodeId, Revision, Term};
+use cfgserver_model::{Address, CollectMap, DurationMs, Instant, NodeId, Revision, Term};
 use serde::{Deserialize, Serialize};
 
 use super::{UnroutedReason, UnroutedServer};
@@ -240,7 +240,7 @@ impl ProxyRegistry {
                 .copied()
                 .unwrap_or(now)
         };
-        let behind_since = behind.map(|(name, _)| (name.clone(), since(name))).collect();
+        let behind_since = behind.map(|(name, _)| (name.clone(), since(name))).collect_map();
         let has_restarted = |(versions, _): &(BTreeMap<PoolName, Revision>, Instant)| {
             report.state == ProxyState::Runs && *versions != report.pools
         };
@@ -307,7 +307,7 @@ impl ProxyRegistry {
     pub fn unreachable(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, DurationMs> {
         let proxies = self.proxies.iter().filter(|(_, known)| may_use(&known.report, pools));
         let silent = proxies.filter_map(|(address, known)| Some((address.clone(), known.silent_ms(now)?)));
-        silent.filter(|(_, ms)| *ms >= AGENT_TIMEOUT_MS).collect()
+        silent.filter(|(_, ms)| *ms >= AGENT_TIMEOUT_MS).collect_map()
     }
 
     /// Returns the running proxies that read from a replica, each with whether it can read from the primary instead.
@@ -319,7 +319,7 @@ impl ProxyRegistry {
             .filter(|(_, known)| known.report.state != ProxyState::Fails);
         running
             .filter_map(|(address, known)| Some((address.clone(), *known.report.routing.reads.get(&replica)?)))
-            .collect()
+            .collect_map()
     }
 
     /// Returns the proxies that would stay with a primary if it moved, each with the server that tracks no group.
@@ -330,7 +330,7 @@ impl ProxyRegistry {
             let server = known.report.routing.unrouted.iter().find(is_pinned)?;
             Some((address.clone(), server.server.clone()))
         };
-        self.proxies.iter().filter_map(pinned).collect()
+        self.proxies.iter().filter_map(pinned).collect_map()
     }
 
     /// Whether an agent may restart its proxy now; if so, a restart slot is reserved. A proxy that

@@ -40,7 +40,7 @@ impl SwitchMethod {
             .map(|error| format!("cannot write {}: {error}", hosts.display()));
         // A full disk, or a name that is taken, is only known to an agent that has written it.
         let status = read_status(&config.state_dir).ok().flatten();
-        let status = status.and_then(|text| serde_json::from_str::<AgentStatus>(&text).ok());
+        let status = status.and_then(|text| serde_json::from_slice::<AgentStatus>(text.as_bytes()).ok());
         let seen = status.and_then(|status| status.delivering.output.names_fault);
         match (names_fault(proxy, commands).await.or(unwritable).or(seen), &proxy.names) {
             (Some(fault), _) => Self::OnlyRestarts(fault),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
-use cfgserver_model::{Address, DurationMs, Instant};
+use cfgserver_model::{Address, CollectMap, DurationMs, Instant};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -225,7 +225,7 @@ fn formers(left: PoolInstances, present: &BTreeSet<Address>, planned: &Template)
 }
 
 fn meanings<'a>(places: impl Iterator<Item = (&'a String, &'a Address)>) -> BTreeMap<String, IpAddr> {
-    places.map(|(name, address)| (name.clone(), address.ip)).collect()
+    places.map(|(name, address)| (name.clone(), address.ip)).collect_map()
 }
 
 /// Returns an error message if the proxy's `--version` output shows a release too old for host
@@ -270,7 +270,7 @@ impl ManagedProxy {
         if let Some(present) = &present {
             let namer = HostNamer::new(present, &named.hosts.id);
             let known = present.servers().iter().filter_map(|server| name_of(&namer, server));
-            named.places = known.filter(|(name, _)| present.names().contains(name)).collect();
+            named.places = known.filter(|(name, _)| present.names().contains(name)).collect_map();
         }
         if let Some(fault) = names_fault(&self.proxy, &self.commands).await {
             warn!(target: "cfgserver::agent", fault, "using addresses instead of host names for servers");

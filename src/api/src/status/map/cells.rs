@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, Group, RedisCluster, RedisClusterSnapshot, ShardNumber, Sighting, Verdict, is_default};
+use cfgserver_model::{
+    Address, Group, OrderBy, RedisCluster, RedisClusterSnapshot, ShardNumber, Sighting, Verdict, is_default,
+};
 use cfgserver_state::{Regions, State, Zones};
 use serde::{Serialize, Serializer};
 
@@ -82,7 +84,7 @@ pub(super) fn hosts<'a>(sources: &StatusInput<'a>) -> BTreeMap<IpAddr, MapHost<'
         let picture = sources.sightings.redis_cluster(&cluster.name);
         cells.extend(nodes(cluster, &picture.unwrap_or_default()));
     }
-    cells.sort_by_key(|cell| cell.address);
+    cells.order_by_key(|cell| cell.address);
     let (zones, mut hosts) = (Zones::of(state), BTreeMap::new());
     for cell in cells {
         let host = cell.address.ip;

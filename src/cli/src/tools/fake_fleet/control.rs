@@ -198,6 +198,13 @@ mod tests {
     }
 
     #[test]
+    fn extra_info_keeps_its_letter_case() {
+        let mut server = FleetServer::new(fleet(1, 1));
+        assert_eq!(call(&mut server, r#"fleet extra-info "os:Linux\r\n""#), Reply::OK);
+        assert_eq!(server.extra_info, "os:Linux\r\n");
+    }
+
+    #[test]
     fn malformed_requests_are_refused_and_change_nothing() {
         let mut server = FleetServer::new(fleet(2, 1));
         for line in [

@@ -13,7 +13,7 @@ use cfgserver_agent::proxy_file::{FilePool, ProxyServer};
 use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, differences};
 use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig, moved_fraction};
-use cfgserver_model::{Address, GroupName, ValueChange};
+use cfgserver_model::{Address, CollectMap, GroupName, ValueChange};
 use same_name::classify;
 use servers::ServerIndex;
 pub use servers::{ImportContext, ServerInfoReply};
@@ -105,7 +105,10 @@ impl<'a> Importer<'a> {
         imported.fleet.cluster.clone_from(&known.cluster.cluster);
         Self {
             known,
-            groups: known.groups().map(|(address, name)| (address, name.clone())).collect(),
+            groups: known
+                .groups()
+                .map(|(address, name)| (address, name.clone()))
+                .collect_map(),
             of_servers: BTreeMap::new(),
             old,
             imported,

@@ -12,7 +12,7 @@ use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::settings::{INHERIT, SettingValueKind};
 use cfgserver_model::text::closest;
 use cfgserver_model::{
-    Address, GroupName, Network, NetworkError, Setting, SettingOverrides, redis_settings, text as encoding,
+    Address, GroupName, Network, NetworkError, OrderBy, Setting, SettingOverrides, redis_settings, text as encoding,
 };
 use toml::de::{DeTable, DeValue};
 
@@ -445,7 +445,7 @@ impl FleetParser {
             return Ok(self.parsed);
         }
         self.faults
-            .sort_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
+            .order_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
         Err(self.faults)
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::pools::{ClientRange, PoolConfig, PoolName, PoolServer};
-use cfgserver_model::{GroupName, SettingOverrides, redis_settings};
+use cfgserver_model::{CollectMap, GroupName, SettingOverrides, redis_settings};
 use document::FleetDocument;
 use edit::{ListSlot, arrange, arrange_sections, find, find_mut, keys, remove, set, set_endpoints};
 pub use save::update_files;
@@ -162,7 +162,7 @@ impl<'a> FleetFileEditor<'a> {
     fn lists(&mut self, name: &'static str, section: &mut Item, file: &NamedLists, wanted: &NamedLists) {
         let is_first = self.seen.insert(name);
         let [file, wanted] =
-            [file, wanted].map(|lists| lists.iter().map(|(name, of)| (name.clone(), list(of))).collect());
+            [file, wanted].map(|lists| lists.iter().map(|(name, of)| (name.clone(), list(of))).collect_map());
         change(section, &file, &wanted, is_first);
     }
 
@@ -179,7 +179,12 @@ impl<'a> FleetFileEditor<'a> {
                 settings(editor.wanted).unwrap_or(&none),
                 true,
             );
-            change(pool, &pool_values(file).collect(), &pool_values(wanted).collect(), true);
+            change(
+                pool,
+                &pool_values(file).collect_map(),
+                &pool_values(wanted).collect_map(),
+                true,
+            );
             clients(pool, file, wanted);
             editor.servers(pool, &name, file, wanted);
             Some(())
@@ -208,8 +213,8 @@ impl<'a> FleetFileEditor<'a> {
             own(cluster, &file.overrides(), &wanted.overrides(), true);
             change(
                 cluster,
-                &redis_cluster_values(file).collect(),
-                &redis_cluster_values(wanted).collect(),
+                &redis_cluster_values(file).collect_map(),
+                &redis_cluster_values(wanted).collect_map(),
                 true,
             );
             Some(())
@@ -378,7 +383,7 @@ fn part(
         let known = part.as_table_like().map(keys).unwrap_or_default();
         let spelled = |name: String| known.iter().find(|key| is_it(key, &name)).cloned().unwrap_or(name);
         let values = |of: Vec<(String, Value)>| -> BTreeMap<String, Value> {
-            of.into_iter().map(|(name, value)| (spelled(name), value)).collect()
+            of.into_iter().map(|(name, value)| (spelled(name), value)).collect_map()
         };
         change(part, &values(file), &values(wanted), may_add);
     }

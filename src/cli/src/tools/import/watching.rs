@@ -14,7 +14,7 @@ use cfgserver_leader::fleet::{
     self, Fleet, FleetGroup, FleetRequest, hidden_sentinels_warning, sentinel_conflict_warning,
 };
 use cfgserver_model::settings::{self, MODE, SettingValueKind, mode_name};
-use cfgserver_model::{Address, GroupMode, GroupName, Setting};
+use cfgserver_model::{Address, CollectMap, GroupMode, GroupName, Setting};
 
 use super::{GroupPlan, ImportChange, ImportPlan, ImportValue, SentinelEndpoint};
 use crate::tools::fleet_file::FleetRequests;
@@ -73,7 +73,7 @@ pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> 
     let watched = seen.sentinels.into_iter();
     let watched: BTreeMap<_, _> = watched
         .filter_map(|(name, hosts)| Some((shown(&name)?, hosts)))
-        .collect();
+        .collect_map();
     let unseen: Vec<GroupName> = seen.unseen_sentinels.iter().filter_map(shown).collect();
     let lines = [sentinel_conflict_warning(&watched), hidden_sentinels_warning(&unseen)];
     CompetingSentinels {

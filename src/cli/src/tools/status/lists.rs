@@ -1,6 +1,7 @@
 //! Formats lists of groups: those of a pool with their load, those on a host, or all.
 
 use cfgserver_api::status::{GroupList, GroupRow, InstanceRow, Load, MemoryUse};
+use cfgserver_model::OrderBy;
 use cfgserver_model::text::count;
 
 use super::columns::{Column, ColumnAlign, lag, memory, table};
@@ -68,7 +69,7 @@ pub(super) fn show_list(list: &GroupList, detail: PlanDetail) -> String {
             .map(|group| (&group.row, &group.servers[..], group.load));
         let mut rows: Vec<GroupLine<'_>> = rows.collect();
         let size = |load: &Option<Load>| load.map(|load| (load.memory.percent(), load.memory.memory_used));
-        rows.sort_by_key(|(row, _, load)| (row.condition.health, std::cmp::Reverse(size(load))));
+        rows.order_by_key(|(row, _, load)| (row.condition.health, std::cmp::Reverse(size(load))));
         let text = group_table(&rows, detail, list.left_out) + &pool_load(list);
         return if text.is_empty() {
             "There are no groups.\n".to_owned()

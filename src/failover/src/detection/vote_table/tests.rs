@@ -19,7 +19,7 @@ fn vote(group: u64, verdict: VoteVerdict) -> Vote {
     Vote {
         key: key(group),
         verdict,
-        reach: BTreeSet::from(["10.0.0.2:6379".parse().unwrap()]),
+        reach: Vec::from(["10.0.0.2:6379".parse().unwrap()]),
         fit: None,
     }
 }
@@ -58,7 +58,10 @@ fn a_whole_report_is_accepted_and_counted() {
     assert_eq!(counts(&table, &key(1), 10), (1, 0));
     assert_eq!(counts(&table, &key(2), 10), (0, 1));
     let tally = table.tally(&key(1), VOTERS.into_iter(), Instant(10));
-    assert_eq!(tally.reachable, BTreeMap::from([(1, vote(1, VoteVerdict::Down).reach)]));
+    assert_eq!(
+        tally.reachable,
+        BTreeMap::from([(1, BTreeSet::from_iter(vote(1, VoteVerdict::Down).reach))])
+    );
 }
 
 #[test]
@@ -72,7 +75,10 @@ fn a_vote_without_candidates_counts_for_all_replicas_that_the_node_reaches() {
         table.receive(1, &whole(7, &[vote]), Instant(0));
         table.tally(&key(1), VOTERS.into_iter(), Instant(10)).eligible
     };
-    assert_eq!(counted(None), BTreeMap::from([(1, vote(1, VoteVerdict::Down).reach)]));
+    assert_eq!(
+        counted(None),
+        BTreeMap::from([(1, BTreeSet::from_iter(vote(1, VoteVerdict::Down).reach))])
+    );
     assert_eq!(counted(Some(BTreeSet::new())), BTreeMap::from([(1, BTreeSet::new())]));
 }
 

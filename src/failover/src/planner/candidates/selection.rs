@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
+use cfgserver_model::{
+    Address, CollectMap, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict,
+};
 
 use crate::planner::candidates::eligibility::Ineligible;
 use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
@@ -135,7 +137,7 @@ impl Selection {
         self.ineligible
             .iter()
             .map(|(address, unfit)| (*address, unfit.to_string().into()))
-            .collect()
+            .collect_map()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Delays a failover while an instance that may have more data than any candidate could still
 //! return. The wait starts with the outage and ends after `accept-loss-after-milliseconds`.
 
-use cfgserver_model::{Address, InstanceInfo, Member, Role, Sighting, Timestamp};
+use cfgserver_model::{Address, InstanceInfo, Member, OrderBy, Role, Sighting, Timestamp};
 
 use crate::planner::Ineligible;
 use crate::planner::data::{DataGrade, ObservedReplica, freshness};
@@ -24,7 +24,7 @@ pub(super) fn check(
         .filter(|(address, member)| may_return_with_more(builder, **address, member))
         .map(|(address, _)| *address)
         .collect();
-    awaited.sort_by_key(|address| *address != group.primary);
+    awaited.order_by_key(|address| *address != group.primary);
     if grade == DataGrade::Empty {
         // Whoever has the keys would be overwritten as a replica of this one.
         let has_more = |(address, member): (&Address, &Member)| {

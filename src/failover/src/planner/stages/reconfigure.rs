@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{
-    Address, DurationMs, Failover, FailoverKind, FailoverStage, GroupMode, InstanceInfo, Instant, ReconfStep, Role,
+    Address, CollectMap, DurationMs, Failover, FailoverKind, FailoverStage, GroupMode, InstanceInfo, Instant,
+    ReconfStep, Role,
 };
 use cfgserver_state::Command;
 
@@ -43,7 +44,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &B
     let steps: BTreeMap<Address, ReconfStep> = steps
         .iter()
         .map(|(address, step)| (*address, now_at(address, *step)))
-        .collect();
+        .collect_map();
     // A replica that has more than the new primary would lose that.
     if builder.group.config.mode == GroupMode::Manage && !returned_primary::is_suspected(builder) {
         reconfigure_old_primary(builder, failover, &steps);

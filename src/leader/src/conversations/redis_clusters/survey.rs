@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{
-    ClusterNodeId, DurationMs, GroupConfig, Instant, NotableSlots, ObservedClusterNode, RedisClusterSnapshot,
+    ClusterNodeId, CollectMap, DurationMs, GroupConfig, Instant, NotableSlots, ObservedClusterNode,
+    RedisClusterSnapshot,
 };
 
 use super::calls::{SlotClient, SlotConnectionCache};
@@ -92,6 +93,6 @@ impl SlotSurvey {
     pub(super) fn found(&self) -> BTreeMap<ClusterNodeId, NotableSlots> {
         let all = self.primaries.iter();
         all.filter_map(|(id, surveyed)| Some((id.clone(), surveyed.found?)))
-            .collect()
+            .collect_map()
     }
 }

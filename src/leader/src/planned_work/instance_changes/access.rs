@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Group, GroupConfig, Password};
+use cfgserver_model::{Address, Group, GroupConfig, OrderBy, Password};
 
 use crate::planned_work::setting_value;
 
@@ -271,7 +271,7 @@ pub(super) fn admission<'a>(
     };
     let mut users: Vec<(&String, &String)> = primary.users.iter().flatten().filter(differs).collect();
     // The nodes themselves may be the default user.
-    users.sort_by_key(|(name, _)| *name == DEFAULT_USER);
+    users.order_by_key(|(name, _)| *name == DEFAULT_USER);
     if let Some(refusal) = newcomer.refuses_users.as_ref().filter(|_| !users.is_empty()) {
         let names: Vec<&str> = users.iter().map(|(name, _)| name.as_str()).collect();
         faults.push(format!(

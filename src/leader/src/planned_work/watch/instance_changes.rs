@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::{self, FleetLookup};
 use cfgserver_model::text::count;
-use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, Role};
+use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, OrderBy, Role};
 use cfgserver_state::{HalfData, MembersChange};
 
 use super::pace::ResyncRate;
@@ -380,7 +380,7 @@ impl PlannedWorkReconciler {
         let mut sources: Vec<Address> = in_sync.map(|(address, _)| *address).collect();
         sources.extend(sources.is_empty().then_some(group.primary));
         // A copy from another region would cross the link between them.
-        sources.sort_by_key(|source| {
+        sources.order_by_key(|source| {
             FleetLookup::region(fleet.state, *source) != FleetLookup::region(fleet.state, address)
         });
         let is_free = |address: &Address| busy.get(&address.ip).is_none_or(|owner| *owner == group.id);

@@ -406,7 +406,7 @@ fn a_minimum_of_replicas_that_cannot_be_read_speaks_against_a_drain() {
     let refused = |host: Address, info: &str| {
         let mut drained = Drained::new();
         for sighting in drained.seen.values_mut() {
-            sighting.raw_info = Some(cfgserver_model::InfoText::new(info.as_bytes()));
+            sighting.raw_info = Some(cfgserver_model::CachedInfo::new(info.as_bytes()));
         }
         let (plan, _) = drained.check(host.ip);
         plan.refused.iter().map(|refused| refused.kind).collect::<Vec<_>>()

@@ -16,7 +16,7 @@ pub(super) fn vote_report() -> VoteReport {
             run_id: Some(run_id('a')),
         },
         verdict,
-        reach: BTreeSet::from([v4(2), v6()]),
+        reach: Vec::from([v4(2), v6()]),
         fit: Some(BTreeSet::from([v4(2)])),
     };
     VoteReport {

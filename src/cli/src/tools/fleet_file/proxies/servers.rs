@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use cfgserver_agent::proxy_file::ProxyServer;
 use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, ServerName};
-use cfgserver_model::{Address, GroupName, InstanceInfo, Role};
+use cfgserver_model::{Address, CollectMap, GroupName, InstanceInfo, Role};
 
 /// Inputs of a proxy import other than the proxy files: existing groups, DNS results and `INFO`
 /// replies.
@@ -81,7 +81,7 @@ pub(super) struct ServerIndex<'a> {
 
 impl<'a> ServerIndex<'a> {
     pub(super) fn new(known: &'a ImportContext) -> Self {
-        let groups = known.groups().collect();
+        let groups = known.groups().collect_map();
         Self { known, groups }
     }
 

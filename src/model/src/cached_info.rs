@@ -11,14 +11,14 @@ const BYTES_MAX: usize = 16 << 10;
 
 /// The text of an INFO reply, truncated to 16 KiB.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InfoText {
+pub struct CachedInfo {
     /// The reply without the values of its fields.
     layout: Arc<[u8]>,
     /// The values in order, each followed by a line feed.
     values: Arc<[u8]>,
 }
 
-impl InfoText {
+impl CachedInfo {
     /// Stores a reply that shares its layout with no other.
     pub fn new(text: &[u8]) -> Self {
         InfoLayouts::default().store(text)
@@ -52,7 +52,7 @@ pub struct InfoLayouts {
 
 impl InfoLayouts {
     /// Stores a reply, and shares its layout with the others that have the same.
-    pub fn store(&mut self, text: &[u8]) -> InfoText {
+    pub fn store(&mut self, text: &[u8]) -> CachedInfo {
         let text = &text[..text.len().min(BYTES_MAX)];
         let (mut layout, mut values) = (Vec::with_capacity(text.len()), Vec::with_capacity(text.len() / 4));
         for line in lines(text) {
@@ -66,7 +66,7 @@ impl InfoLayouts {
                 None => layout.extend_from_slice(line),
             }
         }
-        InfoText {
+        CachedInfo {
             layout: self.share(&layout),
             values: values.into(),
         }
@@ -107,7 +107,7 @@ mod tests {
         for length in 0..=7 {
             for number in 0..1_usize << (2 * length) {
                 let text: Vec<u8> = (0..length).map(|at| alphabet[(number >> (2 * at)) & 3]).collect();
-                assert_eq!(InfoText::new(&text).to_bytes(), text);
+                assert_eq!(CachedInfo::new(&text).to_bytes(), text);
             }
         }
     }
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_long_reply_is_truncated() {
         let text = b"name:value\r\n".repeat(2_000);
-        assert_eq!(InfoText::new(&text).to_bytes(), text[..BYTES_MAX]);
+        assert_eq!(CachedInfo::new(&text).to_bytes(), text[..BYTES_MAX]);
     }
 
     #[test]
