@@ -234,7 +234,7 @@ impl ConsensusCore {
             }
             tokio::select! {
                 biased;
-                changed = role.changed() => if changed.is_err() { return },
+                changed = WatchReceiver::changed(&mut role) => if changed.is_err() { return },
                 _ = awaited.changed() => {}
                 _ = writes.changed() => {}
                 _ = retired.changed() => {}
