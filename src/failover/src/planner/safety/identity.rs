@@ -32,7 +32,7 @@ pub(crate) fn foreign_evidence(
     if address == group.primary || of_group_lineage(group, member, info) || group.shares_history_with(info) {
         return None;
     }
-    let why = foreign_replication(group, elsewhere, info)?;
+    let why = foreign_replication(group, elsewhere, address, info)?;
     Some(with_advice(group, address, &why))
 }
 
@@ -101,13 +101,24 @@ pub(crate) fn data_owner(
     ids.find_map(|id| elsewhere.replid(group.id, id))
 }
 
-fn foreign_replication(group: &Group, elsewhere: &dyn FleetLookup, info: &InstanceInfo) -> Option<String> {
+fn foreign_replication(
+    group: &Group,
+    elsewhere: &dyn FleetLookup,
+    address: Address,
+    info: &InstanceInfo,
+) -> Option<String> {
     match info.role {
         Role::Replica => {
             let primary = info.primary?;
             // Redis before 4 has no replication ids: a replica that follows a member of the group is accepted.
             // A replica that was restarted still has the address of its keeper.
             (!is_source_of(group, elsewhere, primary)).then(|| format!("follows {primary}, which is not in this group"))
+        }
+        // All instances have restarted with their configuration from before the failover. The group has no other data left.
+        Role::Primary
+            if was_primary(group, address) && info.replicas.iter().any(|line| line.address == group.primary) =>
+        {
+            None
         }
         Role::Primary => {
             let is_known =
