@@ -166,7 +166,7 @@ impl ConsensusCore {
     }
 
     /// Runs a Raft membership change, retrying while Raft reports that an abandoned earlier change
-    /// is still in progress.
+    /// is still in progress, or that a new leader has not committed its first entry yet.
     async fn change<T, F>(&self, change: impl Fn() -> F) -> Result<T, WriteError>
     where
         F: Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
@@ -180,7 +180,7 @@ impl ConsensusCore {
             let busy = matches!(
                 error,
                 RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_)
+                    ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_)
                 ))
             );
             if !busy || self.clock.now() >= until {
