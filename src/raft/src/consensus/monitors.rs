@@ -195,17 +195,23 @@ impl ConsensusCore {
 
     async fn ping_peers(&self) {
         loop {
-            let mut others = nodes_of(&self.metrics());
-            others.remove(&self.me);
-            join_all(others.iter().map(|(id, node)| self.ping(*id, node.address.clone()))).await;
+            let others = self.ping_others().await;
             let lately = self.clock.now().minus(PEER_DOWN_MS);
-            let pause = if !self.feed.ready() || others.keys().any(|id| self.contacts.is_new(*id, lately)) {
+            let pause = if !self.feed.ready() || others.iter().any(|id| self.contacts.is_new(*id, lately)) {
                 FIRST_PING_EVERY
             } else {
                 PING_EVERY
             };
             self.clock.sleep_until_tick(pause).await;
         }
+    }
+
+    /// Exchanges reports with all other nodes, and returns their ids.
+    pub(super) async fn ping_others(&self) -> Vec<NodeId> {
+        let mut others = nodes_of(&self.metrics());
+        others.remove(&self.me);
+        join_all(others.iter().map(|(id, node)| self.ping(*id, node.address.clone()))).await;
+        others.into_keys().collect()
     }
 
     async fn ping(&self, id: NodeId, address: String) {

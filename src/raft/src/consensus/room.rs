@@ -66,6 +66,8 @@ impl ConsensusCore {
             if self.store.room() == DiskSpace::Enough || !self.leadership.borrow().is_leader {
                 continue;
             }
+            // The last reports are a second old, and the other disks may have filled up as well.
+            self.ping_others().await;
             let Some(to) = self.successor_with_room() else { continue };
             info!(target: "cfgserver::raft", to, "transferring leadership to a node with free disk space");
             if let Err(error) = self.hand_over(Some(to)).await {
