@@ -326,6 +326,8 @@ async fn kill(former: &FormerPrimary, open: &BTreeSet<SocketAddr>) -> KillOutcom
         }
         Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => KillOutcome::Refused(error.to_string()),
         Err(LinkError::Refused) => KillOutcome::Ended,
+        // The leader disconnects all clients of a former primary, this one included. The next scan shows what is left.
+        Err(LinkError::Closed) => KillOutcome::Some(0),
         Err(_) => KillOutcome::Unreachable,
     }
 }
@@ -363,6 +365,22 @@ mod tests {
             state.conclude(scanned, &BTreeMap::new(), &BTreeMap::new(), &mut BTreeMap::new(), now);
             assert_eq!(state.last_change().is_some(), is_kept);
         }
+    }
+
+    #[tokio::test]
+    async fn an_instance_that_disconnects_the_agent_does_not_count_as_hung() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        let former = FormerPrimary {
+            address: Address::new(at.ip(), at.port()).unwrap(),
+            password: String::new(),
+            method: FollowMethod::Restart,
+            connections: None,
+        };
+        let open = BTreeSet::from([SocketAddr::new(at.ip(), 40_000)]);
+        let disconnect = async { drop(listener.accept().await) };
+        let (outcome, ()) = tokio::join!(kill(&former, &open), disconnect);
+        assert!(matches!(outcome, KillOutcome::Some(0)));
     }
 
     #[test]
