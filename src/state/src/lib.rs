@@ -79,7 +79,7 @@ pub use instance_owner::{ClusterClaim, InstanceOwner};
 pub use invariants::check;
 pub use joined::{AppliedJoined, FLUSH_LEVEL, JOINED_LEVEL, JoinedChange};
 pub use members::{DesiredMembers, MembersChange};
-pub use message_pack::{decode_exact, encode_after};
+pub use message_pack::{decode_exact, encode_after, pack};
 pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
 pub use planned::{NewDrain, PlannedWorkChange};
 pub use reads::BEFORE_PROMOTION;

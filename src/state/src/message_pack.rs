@@ -14,6 +14,11 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 /// Maximum nesting depth when decoding. Replicated values have only a few levels.
 const DEPTH_MAX: usize = 64;
 
+/// Returns the encoded value.
+pub fn pack<T: Serialize>(value: &T) -> Vec<u8> {
+    encode_after(&[], value)
+}
+
 /// Returns `prefix`, followed by the encoded value.
 #[expect(clippy::expect_used, reason = "plain data written to memory has no way to fail")]
 pub fn encode_after<T: Serialize>(prefix: &[u8], value: &T) -> Vec<u8> {

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use cfgserver_model::access::UserName;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{GroupId, RedisClusterName, Revision};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use crate::{decode_exact, encode_after};
+use crate::decode_exact;
 
 /// One stored key-value record of the state. A value of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,10 +100,6 @@ pub enum RecordError {
         /// The decoder's error.
         reason: String,
     },
-}
-
-pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    encode_after(&[], value)
 }
 
 pub(super) fn decode<T: for<'de> Deserialize<'de>>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {

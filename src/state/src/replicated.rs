@@ -21,7 +21,8 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::invariants::check_pools;
-use crate::record::{RecordKey, decode, encode};
+use crate::message_pack::pack;
+use crate::record::{RecordKey, decode};
 use crate::{
     AppliedFile, AppliedGroup, DirtyRecords, History, LostRevisions, RecordError, Rollout, SharedSettings, StateRecord,
     check,
@@ -358,16 +359,16 @@ impl State {
 
     fn record(&self, key: &RecordKey) -> StateRecord {
         let value = match key {
-            RecordKey::Header => Some(encode(&self.header)),
-            RecordKey::Group(id) => self.groups.get(id).map(|group| encode(group.as_ref())),
-            RecordKey::User(name) => self.users.record(name).map(|user| encode(user.as_ref())),
-            RecordKey::Pool(name) => self.pools.get(name).map(|pool| encode(pool.as_ref())),
-            RecordKey::Applied(id) => self.applied.get(id).map(|applied| encode(applied.as_ref())),
-            RecordKey::Drain(host) => self.drains.get(host).map(|drain| encode(drain.as_ref())),
-            RecordKey::Membership(id) => self.memberships.get(id).map(|known| encode(known.as_ref())),
-            RecordKey::RedisCluster(name) => self.redis_clusters.get(name).map(|cluster| encode(cluster.as_ref())),
-            RecordKey::History(revision) => self.history.get(*revision).map(|record| encode(record.as_ref())),
-            RecordKey::Rollout => self.rollout.as_ref().map(|rollout| encode(rollout.as_ref())),
+            RecordKey::Header => Some(pack(&self.header)),
+            RecordKey::Group(id) => self.groups.get(id).map(|group| pack(group.as_ref())),
+            RecordKey::User(name) => self.users.record(name).map(|user| pack(user.as_ref())),
+            RecordKey::Pool(name) => self.pools.get(name).map(|pool| pack(pool.as_ref())),
+            RecordKey::Applied(id) => self.applied.get(id).map(|applied| pack(applied.as_ref())),
+            RecordKey::Drain(host) => self.drains.get(host).map(|drain| pack(drain.as_ref())),
+            RecordKey::Membership(id) => self.memberships.get(id).map(|known| pack(known.as_ref())),
+            RecordKey::RedisCluster(name) => self.redis_clusters.get(name).map(|cluster| pack(cluster.as_ref())),
+            RecordKey::History(revision) => self.history.get(*revision).map(|record| pack(record.as_ref())),
+            RecordKey::Rollout => self.rollout.as_ref().map(|rollout| pack(rollout.as_ref())),
         };
         StateRecord {
             key: key.to_bytes(),

@@ -29,6 +29,8 @@ pub struct VoteReporter {
     /// A leader is known.
     led: bool,
     awaits_answer: bool,
+    /// When the last report went out.
+    sent_at: Instant,
     /// When the next report goes out although nothing has changed.
     due: Instant,
 }
@@ -42,6 +44,7 @@ impl VoteReporter {
             seekers: BTreeSet::new(),
             led: false,
             awaits_answer: false,
+            sent_at: Instant::default(),
             due: Instant::default(),
         }
     }
@@ -89,6 +92,7 @@ impl VoteReporter {
             self.votes.set_vote(id, vote);
         }
         self.awaits_answer = true;
+        self.sent_at = now;
         self.due = now.plus(REFRESH_MS);
         self.votes.report()
     }
@@ -99,7 +103,7 @@ impl VoteReporter {
         if self.votes.on_ack(ack) {
             self.due = now;
         } else if ack == Some(&VoteAck::Taken) && self.seekers.is_empty() && !self.votes.has_down_vote() {
-            self.due = self.due.minus(REFRESH_MS).next_multiple_of(IDLE_REFRESH_MS);
+            self.due = self.sent_at.next_multiple_of(IDLE_REFRESH_MS);
         }
     }
 }

@@ -371,7 +371,7 @@ pub fn plan(state: &State, request: &FleetRequest, around: &FleetPlanInput<'_>) 
     effects::describe(&mut draft);
     outdated::check_age(&mut draft);
     outdated::check_revision(&mut draft);
-    let bytes = cfgserver_state::encode_after(&[], &draft.change).len();
+    let bytes = cfgserver_state::pack(&draft.change).len();
     if bytes > ENTRY_BYTES_MAX {
         let lines = vec![
             format!("this change is {bytes} bytes, but the limit is {ENTRY_BYTES_MAX}"),

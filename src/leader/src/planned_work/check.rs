@@ -367,7 +367,7 @@ impl DrainCheck<'_> {
     fn restart(&mut self, group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) {
         let sighting = seen.get(&address);
         let info = sighting.and_then(|sighting| sighting.last_info.as_ref());
-        let text = sighting.map(Sighting::info_text).unwrap_or_default();
+        let lacks_file = |sighting: &Sighting| info_field(&sighting.info_text(), "config_file") == Some("");
         self.plan.data_bytes += info.map_or(0, |info| info.memory.used);
         let why = match self.settings.get(&address) {
             None => "its settings cannot be read",
@@ -375,7 +375,7 @@ impl DrainCheck<'_> {
                 "uses an append-only file, which does not preserve the replication offset"
             }
             Some(settings) if !settings.saves => "saves no snapshots, which would preserve the replication offset",
-            Some(_) if info_field(&text, "config_file") == Some("") => {
+            Some(_) if sighting.is_some_and(lacks_file) => {
                 "has no configuration file, so it forgets its primary on restart"
             }
             Some(_) => return,

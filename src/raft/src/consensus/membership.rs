@@ -156,12 +156,13 @@ impl ConsensusCore {
     /// Records the new address of a single-node cluster that was restarted elsewhere. No peer has
     /// to verify it.
     pub(super) async fn update_own_address(&self) {
-        let leads = |metrics: &Metrics| metrics.state == ServerState::Leader;
-        if !self.await_metrics(TAKE_OVER_TIMEOUT, leads).await {
-            return;
-        }
-        if let Err(error) = self.set_address(self.me, self.node.clone(), &self.node.address).await {
-            warn!(target: "cfgserver::raft", %error, "cannot record this node's address");
+        let mut leadership = self.leadership.subscribe();
+        while leadership.wait_for(|leadership| leadership.is_leader).await.is_ok() {
+            let Err(error) = self.set_address(self.me, self.node.clone(), &self.node.address).await else {
+                return;
+            };
+            warn!(target: "cfgserver::raft", %error, "cannot record this node's address, retrying");
+            tokio::time::sleep(BUSY_TIMEOUT).await;
         }
     }
 

@@ -15,7 +15,6 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -29,8 +28,8 @@ use tokio::time::Sleep;
 use super::elections::Elections;
 use super::records::{decode, encode};
 use super::shared::led_majority_ms;
-use super::types::{LogId, MetricsReceiver, Snapshot, TypeConfig, Vote};
-use super::wire::{AppendBody, AppendReply, SnapshotChunk, TransferBody, VoteBody, digest};
+use super::types::{MetricsReceiver, Snapshot, TypeConfig, Vote};
+use super::wire::{AppendBody, AppendedRange, SnapshotChunk, TransferBody, VoteBody, digest};
 use crate::peers::{Call, CallError, Link, LinkPurpose, Links, PendingPeerReply};
 
 /// Timeout for RPCs that make the peer persist entries or a vote. A dead peer is detected earlier
@@ -161,7 +160,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let range = AppendedRange::of(&rpc);
         let body = self.append_body(rpc);
-        range.result(self.ask(self.purpose, Call::Append, &body, DISK_RPC_TIMEOUT).await?)
+        let reply = self.ask(self.purpose, Call::Append, &body, DISK_RPC_TIMEOUT).await?;
+        range.result(reply).map_err(unreachable)
     }
 
     fn stream_append<'s, S>(
@@ -305,27 +305,6 @@ struct AppendPipeline<'a, S> {
     broken: bool,
 }
 
-/// The entries of an append: those after `prev`, up to `last`.
-#[derive(Clone, Copy)]
-struct AppendedRange {
-    prev: Option<LogId>,
-    last: Option<LogId>,
-}
-
-impl AppendedRange {
-    fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
-        Self {
-            prev: request.prev_log_id,
-            last: request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id),
-        }
-    }
-
-    fn result(self, reply: AppendReply) -> Result<AppendResult<TypeConfig>, RpcError> {
-        let result = reply.into_result(self.prev, self.last);
-        result.ok_or_else(|| unreachable("a conflict before the first entry"))
-    }
-}
-
 struct InFlightAppend {
     range: AppendedRange,
     answer: PendingPeerReply,
@@ -386,7 +365,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendPipeline<
         let reply = answer
             .map_err(unreachable)
             .and_then(|body| decode(&body).map_err(unreachable));
-        let response = reply.and_then(|reply| sent.range.result(reply));
+        let response = reply.and_then(|reply| sent.range.result(reply).map_err(unreachable));
         self.broken = !matches!(&response, Ok(Ok(matched)) if *matched == sent.range.last);
         Some(response)
     }

@@ -345,11 +345,9 @@ async fn begin(core: &Arc<ConsensusCore>) -> Result<(), StartError> {
         if voters == [core.me] {
             core.raft.trigger().elect(false).await.map_err(|error| failed(&error))?;
             if moved_from.is_some() {
-                let core = core.clone();
-                let runtime = core.runtime.handle().clone();
-                core.tasks
-                    .clone()
-                    .spawn_on("raft-address", &runtime, async move { core.update_own_address().await });
+                let own = core.clone();
+                let update = core.tasks.until_stopped(async move { own.update_own_address().await });
+                core.tasks.spawn_on("raft-address", core.runtime.handle(), update);
             }
         } else if let Some(known) = moved_from {
             let (id, address) = (core.me, &core.node.address);

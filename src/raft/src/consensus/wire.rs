@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use cfgserver_model::{DurationMs, NodeId};
+use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -69,18 +70,31 @@ impl From<AppendResult<TypeConfig>> for AppendReply {
     }
 }
 
-impl AppendReply {
-    /// Returns the result of the request whose entries follow `prev` and end at `last`; `None` for
-    /// a conflict before the first entry, which is impossible.
-    pub(super) fn into_result(self, prev: Option<LogId>, last: Option<LogId>) -> Option<AppendResult<TypeConfig>> {
-        Some(match self {
-            Self::Success => Ok(last),
-            Self::PartialSuccess(matched) => Ok(matched),
-            Self::Conflict => Err(AppendError::Conflict {
-                log_id: prev?,
+/// The entries of an append: those after `prev`, up to `last`. The reply does not repeat them.
+#[derive(Clone, Copy)]
+pub(super) struct AppendedRange {
+    prev: Option<LogId>,
+    pub(super) last: Option<LogId>,
+}
+
+impl AppendedRange {
+    pub(super) fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        Self {
+            prev: request.prev_log_id,
+            last: request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id),
+        }
+    }
+
+    /// Converts the reply to this append into openraft's result.
+    pub(super) fn result(self, reply: AppendReply) -> Result<AppendResult<TypeConfig>, &'static str> {
+        Ok(match reply {
+            AppendReply::Success => Ok(self.last),
+            AppendReply::PartialSuccess(matched) => Ok(matched),
+            AppendReply::Conflict => Err(AppendError::Conflict {
+                log_id: self.prev.ok_or("a conflict before the first entry")?,
                 hint: None,
             }),
-            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+            AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
         })
     }
 }

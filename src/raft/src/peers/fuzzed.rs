@@ -3,9 +3,10 @@
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::ClusterId;
 use cfgserver_model::resp::Reply;
+use cfgserver_state::pack;
 
 use super::codec::{PeerReplyDecoder, PeerRequestDecoder, put_answer};
-use super::handshake::{Welcome, check_hello, pack, parse_hello, unpack};
+use super::handshake::{Welcome, check_hello, parse_hello, unpack};
 use super::{Call, LocalPeerIdentity, Secret};
 
 /// Limit on the bytes that may wait for the rest of a request.

@@ -3,10 +3,11 @@
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::ClusterId;
 use cfgserver_model::resp::{Reply, encode_request};
+use cfgserver_state::pack;
 use cfgserver_test_support::golden::Book;
 
 use super::codec::{put, put_answer};
-use super::handshake::{HELLO, HandshakeRefusal, Hello, PROOF, REFUSED, Welcome, pack, prove, unpack};
+use super::handshake::{HELLO, HandshakeRefusal, Hello, PROOF, REFUSED, Welcome, prove, unpack};
 use super::{Call, LocalPeerIdentity, PROTOCOL, Secret};
 
 fn cluster() -> ClusterId {

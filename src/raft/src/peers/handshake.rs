@@ -20,7 +20,7 @@ use cfgserver_io::random;
 use cfgserver_model::resp::{Reply, encode_request};
 use cfgserver_model::{ClusterId, NodeId};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
-use cfgserver_state::{decode_exact, encode_after};
+use cfgserver_state::{decode_exact, pack};
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
@@ -354,10 +354,6 @@ fn same(proof: &[u8], other: &[u8]) -> bool {
 
 fn nonce() -> io::Result<Bytes> {
     Ok(Bytes::copy_from_slice(&random::bytes::<32>()?))
-}
-
-pub(super) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
-    encode_after(&[], value)
 }
 
 pub(super) fn unpack<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> io::Result<T> {

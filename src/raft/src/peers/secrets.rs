@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use cfgserver_io::net;
 use cfgserver_model::resp::{Reply, encode_request};
+use cfgserver_state::pack;
 use tokio::io::AsyncWriteExt;
 
 use super::codec::PeerReplyDecoder;
-use super::handshake::{HELLO, Hello, PROOF, Welcome, answer, call, pack, prove, read_answer, read_request, unpack};
+use super::handshake::{HELLO, Hello, PROOF, Welcome, answer, call, prove, read_answer, read_request, unpack};
 use super::{LocalPeerIdentity, PROTOCOL, Secret};
 
 const SAVED: &[u8] = b"\xef\xbb\xbfsesame";
