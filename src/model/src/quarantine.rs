@@ -28,14 +28,16 @@ pub enum QuarantineKind {
 }
 
 impl Quarantine {
-    /// The start of the message of [`QuarantineKind::ForeignKeys`]. Part of the storage format.
+    /// The start of a message of [`QuarantineKind::ForeignKeys`]. Part of the storage format.
     pub const FOREIGN_KEYS: &str = "has keys that this group never had";
+    /// The same, if the owner of the keys is known. They stay foreign after that group is removed.
+    pub const DATA_OF_GROUP: &str = "its data belongs to group";
 }
 
 /// Decodes a message, stored or new.
 impl From<Arc<str>> for Quarantine {
     fn from(message: Arc<str>) -> Self {
-        let kind = if message.starts_with(Self::FOREIGN_KEYS) {
+        let kind = if message.starts_with(Self::FOREIGN_KEYS) || message.starts_with(Self::DATA_OF_GROUP) {
             QuarantineKind::ForeignKeys
         } else if message.ends_with(RedisCluster::NO_GROUP) {
             QuarantineKind::ClusterNode
@@ -88,6 +90,10 @@ mod tests {
         let stored = [
             (
                 "has keys that this group never had; if it belongs to g, this deletes its keys and adds it".to_owned(),
+                QuarantineKind::ForeignKeys,
+            ),
+            (
+                "its data belongs to group 'other'".to_owned(),
                 QuarantineKind::ForeignKeys,
             ),
             (format!("it {}", RedisCluster::NO_GROUP), QuarantineKind::ClusterNode),

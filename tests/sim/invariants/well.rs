@@ -78,6 +78,13 @@ fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
     if Limit::UnknownSource.applies(scene, follows_outsider && instance.running && has_copied) {
         return Ok(());
     }
+    let source = instance
+        .follows
+        .and_then(|source| Some((source, scene.server_at(source)?)));
+    let follows_unknown_process = source.is_some_and(|(source, server)| !is_vouched_for(group, source, server));
+    if Limit::NotVouchedFor.applies(scene, follows_unknown_process && instance.running && has_copied) {
+        return Ok(());
+    }
     if !serves {
         let successor = successor(scene, group, primary).map(|who| &scene.fleet().servers[who].name);
         if Limit::NoRecentCopy.applies(scene, successor.is_none()) {

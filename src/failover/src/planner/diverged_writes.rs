@@ -1,12 +1,15 @@
 //! Finds where a stray or former primary diverged from its group's history, and so which writes
 //! exist only on that instance.
 
+use std::sync::Arc;
+
 use cfgserver_model::{
     Address, Fork, Group, InstanceInfo, Relation, ReplicationPosition, Revision, Switch, Timelines, Timestamp,
 };
 
 use crate::planner::data::estimate::LONG_AGO_MS;
 use crate::planner::data::missing_keys::PING_BYTES;
+use crate::planner::safety::identity::same_replid;
 
 /// The reason given when diverged writes are unknown because the process is gone.
 const RESTARTED: &str = "it was restarted";
@@ -98,21 +101,40 @@ pub fn diverged_writes(
 /// A primary that has restarted since may have come back with less, so that the instance alone has writes from before the
 /// fork too. `None` if the primary has lost its ancestry in the restart, and nothing shows how much it lacks.
 pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>) -> Option<Fork> {
-    // INFO from before the promotion is behind the fork only because it is old.
-    let recorded = group.primary_lineage().map(|lineage| &lineage.replid);
-    let is_current = |end: &ReplicationPosition| Some(&end.replid) == recorded && end.replid != fork.replid;
-    let Some((primary, end)) = primary.zip(primary.and_then(InstanceInfo::position).filter(is_current)) else {
+    let Some(recorded) = group
+        .primary_lineage()
+        .filter(|recorded| recorded.replid != fork.replid)
+    else {
         return Some(fork.clone());
     };
-    let missing = match Timelines::of(group, [primary]).compare(&fork.position(), &end) {
+    // INFO may be from before the promotion. Only the ancestry counts, since the fork is not in the current history.
+    let current = primary.filter(|info| same_replid(info.lineage.as_ref(), Some(recorded)));
+    let end = ReplicationPosition {
+        replid: recorded.replid.clone(),
+        offset: u64::MAX,
+    };
+    let missing = match Timelines::of(group, current).compare(&fork.position(), &end) {
         Relation::Related { own, .. } => own,
-        // It has a parent, so it was promoted by a later switch, whose own loss is accounted for separately.
-        Relation::Unknown => primary.fork_position().map(|_| 0)?,
+        // A later switch accounts for its own loss.
+        Relation::Unknown => continues_after_switch(group, fork, recorded.replid2.as_ref()?).then_some(0)?,
     };
     Some(Fork {
         first: fork.first - missing,
         ..fork.clone()
     })
+}
+
+/// Whether a switch has left the history of `fork`, and `parent` is a later history of the group.
+fn continues_after_switch(group: &Group, fork: &Fork, parent: &Arc<str>) -> bool {
+    let left = || {
+        group
+            .switches
+            .iter()
+            .filter_map(|switch| Some(&switch.fork.as_ref()?.replid))
+    };
+    let is_later =
+        |ids: &mut dyn Iterator<Item = &Arc<str>>| ids.skip_while(|id| **id != fork.replid).any(|id| id == parent);
+    left().any(|id| *id == fork.replid) && (is_later(&mut left()) || is_later(&mut group.histories.iter()))
 }
 
 /// Writes that a replica may have received from a former primary and that the current primary
@@ -138,7 +160,7 @@ pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&In
     let seen = primary
         .and_then(InstanceInfo::position)
         .filter(|at| at.replid == present.replid);
-    let recorded = || Some(switch?.fork.as_ref()?.position());
+    let recorded = || Some(effective_fork(group, switch?.fork.as_ref()?, primary)?.position());
     let timelines = Timelines::of(group, primary.into_iter().chain([own]));
     let bytes = seen
         .into_iter()
@@ -231,6 +253,8 @@ mod tests {
         };
         let first = |mut seen: InstanceInfo| {
             let mut group = group();
+            group.switches = vec![switched(5, Some(("first", 101)))];
+            group.histories = vec!["older".into(), "first".into(), "second".into()];
             seen.primary_offset = 500;
             group.members.get_mut(&group.primary).unwrap().lineage = seen.lineage.clone();
             effective_fork(&group, &fork, Some(&seen)).map(|fork| fork.first)
@@ -239,14 +263,32 @@ mod tests {
         assert_eq!(
             first(primary("third", Some("second"), 400)),
             Some(101),
-            "a second switch"
+            "a second switch, or a later snapshot"
         );
+        assert_eq!(first(primary("restarted", Some("older"), 61)), None);
+        assert_eq!(first(primary("restarted", Some("unrelated"), 400)), None);
         assert_eq!(
             first(primary("restarted", Some("first"), 61)),
             Some(61),
             "an older snapshot"
         );
         assert_eq!(first(primary("restarted", None, 0)), None, "an append-only file");
+    }
+
+    #[test]
+    fn a_switch_does_not_account_for_a_history_that_it_did_not_leave() {
+        let promoted = primary("second", Some("first"), 101);
+        let mut group = group();
+        group.switches = vec![switched(5, Some(("first", 101)))];
+        group.histories = vec!["first".into(), "restarted".into()];
+        group.members.get_mut(&group.primary).unwrap().lineage = promoted.lineage.clone();
+        let by_hand = Fork {
+            replid: "restarted".into(),
+            first: 40,
+        };
+        for seen in [promoted, primary("first", None, 0)] {
+            assert_eq!(effective_fork(&group, &by_hand, Some(&seen)), None);
+        }
     }
 
     #[test]

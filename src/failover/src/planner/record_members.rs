@@ -46,6 +46,22 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     });
 }
 
+/// Proposes the records of replicas that have finished their first sync. The selection passes over them until then.
+pub(super) fn plan_new_copies(builder: &mut PlanBuilder<'_>) {
+    let mut members = changed_members(builder);
+    members.retain(|address, updated| is_new_copy(builder.group, *address, updated));
+    if !members.is_empty() {
+        let (group, on) = builder.target();
+        builder.propose(Command::Learn { group, on, members });
+    }
+}
+
+/// Whether `updated` is the first record of a replica with the group's keys.
+fn is_new_copy(group: &Group, address: Address, updated: &Member) -> bool {
+    let was_synced = group.members.get(&address).is_none_or(|member| member.synced);
+    address != group.primary && updated.synced && updated.non_empty && !was_synced
+}
+
 /// Returns the command that records a selected member as having the group's data, if that is still
 /// needed. The state accepts only such a member as a candidate, and its data becomes the group's.
 pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
@@ -101,16 +117,15 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
 /// have lost data and is compared only with replicas on record as synced, but it died before their
 /// sync was observed.
 fn copies_before_restarted_primary(group: &Group, changes: &mut BTreeMap<Address, Member>) {
-    let known = |address: &Address| group.members.get(address);
     let is_restarted = changes.get(&group.primary).is_some_and(|updated| {
-        let before = known(&group.primary).and_then(|member| member.run_id.as_ref());
+        let before = group.primary_member().and_then(|member| member.run_id.as_ref());
         before.is_some() && before != updated.run_id.as_ref()
     });
-    let is_new_copy = |(address, updated): (&Address, &Member)| {
-        let is_other = *address != group.primary;
-        is_other && updated.synced && updated.non_empty && known(address).is_some_and(|member| !member.synced)
-    };
-    if is_restarted && changes.iter().any(is_new_copy) {
+    if is_restarted
+        && changes
+            .iter()
+            .any(|(address, updated)| is_new_copy(group, *address, updated))
+    {
         changes.remove(&group.primary);
     }
 }

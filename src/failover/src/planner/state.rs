@@ -145,7 +145,7 @@ pub(super) struct SentOrder {
 pub enum OrderFailure {
     /// Another process has the address; nothing was sent.
     OtherProcess,
-    /// The lease of the leader did not hold, or the order was not valid any more; nothing was sent.
+    /// The leader had no lease or could not commit, or the order was no longer valid; nothing was sent.
     LeaseLost,
     /// The instance refused, with this error.
     Refused(Arc<str>),

@@ -75,6 +75,9 @@ pub enum OrderError {
     /// The leader's lease has ended. The order was not sent.
     #[error("lease lost")]
     LeaseLost,
+    /// The order would discard writes, and their report is not committed yet. The order was not sent.
+    #[error("the report on its lost writes is not committed yet")]
+    LossUnreported,
     /// The instance refused the order; its error text.
     #[error("refused: {0}")]
     Refused(String),

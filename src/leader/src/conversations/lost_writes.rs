@@ -46,22 +46,24 @@ pub(super) struct PendingResync<'a> {
 }
 
 impl PendingResync<'_> {
-    /// Finds out what the instance has alone by the last INFO on `connection`, and commits it.
-    pub(super) async fn record_lost_writes(&self, connection: &mut dyn OrderConnection) -> WritePause {
+    /// Pauses writes if needed, and returns the report on what only this instance has, by the last INFO on `connection`.
+    pub(super) async fn find_lost_writes(
+        &self,
+        connection: &mut dyn OrderConnection,
+    ) -> (WritePause, Option<LostWrites>) {
         let context = self.fence.context;
         let info = connection.last_info().clone();
         let is_kept = context.state().header().level >= FORKS_LEVEL;
         if !self.fence.may_write(&info) {
-            return WritePause::NotPaused;
+            return (WritePause::NotPaused, None);
         }
         if self.is_new() || !is_kept {
             // Nothing is recorded. The pause still keeps clients from writing between the fence's check and the order.
             let may_pause = info.role == Role::Primary && info.release.supports_write_pause();
             let is_held = may_pause && self.hold(connection).await.is_ok();
-            return if is_held {
-                WritePause::Paused
-            } else {
-                WritePause::NotPaused
+            return match is_held {
+                true => (WritePause::Paused, None),
+                false => (WritePause::NotPaused, None),
             };
         }
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
@@ -78,10 +80,10 @@ impl PendingResync<'_> {
             };
             let is_covered = info.primary_link_up && info.primary.is_none_or(is_accounted_later);
             let surplus = surplus_of_replica(self.group, &info, primary.as_deref());
-            if let Some(surplus) = surplus.filter(|_| !is_covered) {
-                self.report_surplus(surplus).await;
-            }
-            return WritePause::NotPaused;
+            let lost = surplus
+                .filter(|_| !is_covered)
+                .and_then(|surplus| self.surplus_report(surplus));
+            return (WritePause::NotPaused, lost);
         }
         let own = diverged_writes(
             self.group,
@@ -124,7 +126,7 @@ impl PendingResync<'_> {
             (Err(why), held) => {
                 let since = Fork::of(info).filter(|_| held.is_ok());
                 match self.read_since_start(why, since.as_ref()).await {
-                    None if is_settled && writes == WritePause::Paused => return writes,
+                    None if is_settled && writes == WritePause::Paused => return (writes, None),
                     None => (unknown(why, None), None),
                     Some(found) => found,
                 }
@@ -139,12 +141,11 @@ impl PendingResync<'_> {
             switch: own.switch,
             run_id: (context.state().header().level >= EVIDENCE_LEVEL).then(|| info.run_id.clone()),
         };
-        self.commit(lost).await;
-        writes
+        (writes, Some(lost))
     }
 
-    /// Commits a report on data that a replica received and the new primary did not.
-    async fn report_surplus(&self, ReplicaSurplus { switch, bytes }: ReplicaSurplus) {
+    /// Returns the report on data that a replica received and the new primary did not.
+    fn surplus_report(&self, ReplicaSurplus { switch, bytes }: ReplicaSurplus) -> Option<LostWrites> {
         // The report about a former primary or its keeper covers these writes, and says more.
         let last = self
             .group
@@ -156,13 +157,13 @@ impl PendingResync<'_> {
             known.switch.is_some() && known.switch == switch.or(last) && known.loss.is_possible()
         };
         if self.group.lost.as_ref().is_some_and(is_covered) {
-            return;
+            return None;
         }
         let why = match bytes {
             Some(_) => "it was a replica with more than the new primary",
             None => "it was a replica with a history that the primary may lack",
         };
-        let lost = LostWrites {
+        Some(LostWrites {
             instance: self.address,
             at: self.fence.context.times().wall,
             loss: unknown(why, bytes),
@@ -170,8 +171,7 @@ impl PendingResync<'_> {
             kept: None,
             switch,
             run_id: None,
-        };
-        self.commit(lost).await;
+        })
     }
 
     /// Reports the writes accepted since startup by a process that replaced the one the group knew,
@@ -257,18 +257,25 @@ impl PendingResync<'_> {
         InstanceConnectInfo::new(address, &self.group.config)
     }
 
-    async fn commit(&self, lost: LostWrites) {
+    /// Commits the report. If that fails the order must wait, or the writes would be discarded unreported.
+    pub(super) async fn commit(&self, lost: LostWrites) -> Result<(), OrderError> {
         let (group, address) = (&self.group.name, self.address);
         let text = cfgserver_model::text::format_loss(&lost.loss);
         tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "instance is about to resync from the primary");
         let command = Command::LoseWrites {
             group: self.group.id,
-            lost,
+            lost: lost.clone(),
         };
         let context = self.fence.context;
         let committed = within(context, COMMIT_TIMEOUT, context.propose(command, None)).await;
-        if !matches!(committed, Some(Ok(_))) {
-            tracing::warn!(target: "cfgserver::control", %group, %address, loss = text, "lost writes not recorded in the history");
+        // With slow disks, the report of the previous attempt is committed by now.
+        let state = context.state();
+        let known = state.group(self.group.id).and_then(|group| group.lost.as_ref());
+        let is_known = known
+            .is_some_and(|known| (known.instance, known.switch) == (address, lost.switch) && known.loss.is_possible());
+        match matches!(committed, Some(Ok(_))) || is_known || !lost.loss.is_possible() {
+            true => Ok(()),
+            false => Err(OrderError::LossUnreported),
         }
     }
 }

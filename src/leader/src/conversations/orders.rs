@@ -150,13 +150,14 @@ pub(super) async fn send_order(
     {
         return Err(error);
     }
-    let writes = match order {
-        Order::ReplicaOf { .. } => {
-            PendingResync { group, address, fence }
-                .record_lost_writes(connection)
-                .await
-        }
-        _ => WritePause::NotPaused,
+    let resync = PendingResync { group, address, fence };
+    let (writes, lost) = match order {
+        Order::ReplicaOf { .. } => resync.find_lost_writes(connection).await,
+        _ => (WritePause::NotPaused, None),
+    };
+    let reported = match lost {
+        Some(lost) => resync.commit(lost).await,
+        None => Ok(()),
     };
     let given = AtomicBool::new(false);
     let may_leave = |info: &InstanceInfo| {
@@ -168,7 +169,10 @@ pub(super) async fn send_order(
         }
         may_write
     };
-    let result = connection.execute(order, run_id, &may_leave, fence.timeout).await;
+    let result = match reported {
+        Ok(()) => connection.execute(order, run_id, &may_leave, fence.timeout).await,
+        Err(error) => Err(error),
+    };
     if writes == WritePause::Paused {
         unpause_writes(connection, run_id).await;
     }
@@ -212,7 +216,7 @@ fn link_fault(id: ConnectionId, error: &OrderError) -> OrderLinkError {
 fn order_fault(error: &OrderError) -> OrderFailure {
     match error {
         OrderError::OtherProcess { .. } => OrderFailure::OtherProcess,
-        OrderError::LeaseLost | OrderError::Replaced { .. } => OrderFailure::LeaseLost,
+        OrderError::LeaseLost | OrderError::Replaced { .. } | OrderError::LossUnreported => OrderFailure::LeaseLost,
         OrderError::Refused(text) => OrderFailure::Refused(text.as_str().into()),
         OrderError::Link(LinkError::Refused) => OrderFailure::Unreachable,
         OrderError::Link(_) | OrderError::Full | OrderError::Info(_) => OrderFailure::Unknown,

@@ -25,7 +25,7 @@ pub(crate) fn foreign_evidence(
         return Some("unknown run id (SENTINEL SET name identity open accepts it)".into());
     }
     if let Some(other) = data_owner(group, elsewhere, address, member, info) {
-        let why = format!("its data belongs to group '{other}'");
+        let why = format!("{} '{other}'", Quarantine::DATA_OF_GROUP);
         return Some(with_advice(group, address, &why));
     }
     // MONITOR named the primary, so its role, replicas and data are no evidence; other checks handle them.
@@ -114,7 +114,8 @@ fn foreign_replication(
             // A replica that was restarted still has the address of its keeper.
             (!is_source_of(group, elsewhere, primary)).then(|| format!("follows {primary}, which is not in this group"))
         }
-        // All instances have restarted with their configuration from before the failover. The group has no other data left.
+        // Clients use it again after a restart with the configuration from before the failover, so its replicas are no
+        // more evidence than those of the primary. Its keys are still checked.
         Role::Primary
             if was_primary(group, address) && info.replicas.iter().any(|line| line.address == group.primary) =>
         {

@@ -24,7 +24,7 @@ use std::net::IpAddr;
 
 use cfgserver_model::{
     Address, Group, InstanceInfo, KeyCount, Lineage, LoadedKeys, Member, Quarantine, QuarantineKind,
-    ReplicationPosition, Role, Sighting, StaleReason, Switch, Timestamp,
+    ReplicationPosition, Role, Sighting, StaleReason, Switch, Timestamp, Verdict,
 };
 
 use crate::planner::data::estimate::{self, LONG_AGO_MS, SHORT_GAP_MS, SIMULTANEOUS_MS};
@@ -284,8 +284,17 @@ impl<'a> Occupant<'a> {
         let Self { group, info, .. } = self;
         let copies = group.members.values().filter(|other| other.quarantine.is_none());
         let recorded = copies.chain([self.member]).filter(|copy| copy.synced);
-        // A replica that restarts with an outdated `replicaof` copies a known stranger, and does not vouch for it.
-        let vouches = |(other, ..): &(Address, _, _)| *other == group.primary || !self.is_known_for_keys();
+        // A replica that restarts with an outdated `replicaof` copies whatever runs at that address.
+        let primary = self
+            .sightings
+            .get(&group.primary)
+            .filter(|seen| seen.verdict == Verdict::Up);
+        let primary = primary.and_then(|seen| seen.last_info.as_ref());
+        let has_stayed = primary.is_some_and(|its| its.role == Role::Primary && group.shares_history_with(its));
+        let vouches = |(other, _, shown): &(Address, _, &InstanceInfo)| {
+            let is_astray = has_stayed && shown.primary == Some(self.address);
+            *other == group.primary || !is_astray && !self.is_known_for_keys()
+        };
         let seen = self.other_copies().filter(vouches).map(|(.., other)| &other.lineage);
         let mut known = recorded.map(|copy| &copy.lineage).chain(seen);
         group.shares_history_with(info) || known.any(|known| related(info.lineage.as_ref(), known.as_ref()))

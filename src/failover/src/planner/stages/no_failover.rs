@@ -146,6 +146,10 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     if agreed_at.is_some_and(|at| waits_for_info(builder, fresh_since(at), at.plus(FRESH_INFO_MS))) {
         return;
     }
+    record_members::plan_new_copies(builder);
+    if builder.has_proposal() {
+        return;
+    }
     let selection = select(builder.input, builder.state, SelectionPurpose::Outage, builder.now);
     let awaits =
         |(candidate, _): &(Address, RunId)| awaits_primary_until(builder.input, builder.state, *candidate, builder.now);

@@ -1,5 +1,5 @@
 use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
-use cfgserver_model::{ReplicaLine, Timestamp};
+use cfgserver_model::{ReplicaLine, Switch, Timestamp};
 use cfgserver_state::{Command, Entry, LEVEL, State, apply};
 
 use super::*;
@@ -83,6 +83,29 @@ fn replication_with_unknown_instances_is_evidence_only_without_the_groups_lineag
         None,
         "the primary's replicas are discovered"
     );
+    let mut group = group();
+    let mut is_foreign = |master: &InstanceInfo, was_primary: bool| {
+        group.switches = Vec::from_iter(was_primary.then(|| Switch {
+            revision: 1,
+            from: ADDRESSES[1],
+            from_host: None,
+            to: ADDRESSES[0],
+            epoch: 1,
+            at: Timestamp(1),
+            automatic: true,
+            fork: None,
+            from_run_id: None,
+            to_run_id: None,
+        }));
+        foreign_evidence(&group, &OtherGroup, ADDRESSES[1], &member("b"), master).is_some()
+    };
+    assert!(is_foreign(&master, true));
+    master.replicas.push(ReplicaLine {
+        address: ADDRESSES[0],
+        offset: 1,
+    });
+    assert!(is_foreign(&master, false));
+    assert!(!is_foreign(&master, true), "the primary follows its predecessor");
 }
 
 /// A replica was restarted, and Redis had saved the keeper as its primary.
