@@ -1,9 +1,10 @@
 //! Compact storage of INFO replies, which `SENTINEL INFO-CACHE` must return byte for byte.
 //!
 //! Four fifths of a reply are field names, and instances with the same version and role have the
-//! same ones. So a reply is stored as a shared layout, plus its own values.
+//! same ones, mostly with the same values. So a reply is stored as a shared layout, plus the values
+//! that differ from those of the first reply with that layout.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum stored size of an INFO reply. Redis sends about 5 KB.
@@ -12,9 +13,9 @@ const BYTES_MAX: usize = 16 << 10;
 /// The text of an INFO reply, truncated to 16 KiB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CachedInfo {
-    /// The reply without the values of its fields.
-    layout: Arc<[u8]>,
-    /// The values in order, each followed by a line feed.
+    /// The first reply that had the same fields.
+    sample: Arc<[u8]>,
+    /// One line per field: empty if the value is that of the sample, otherwise a colon and the value.
     values: Arc<[u8]>,
 }
 
@@ -26,14 +27,15 @@ impl CachedInfo {
 
     /// Returns the reply as it was received.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut text = Vec::with_capacity(self.layout.len() + self.values.len());
+        let mut text = Vec::with_capacity(self.sample.len() + self.values.len());
         let mut values = self.values.split(|byte| *byte == b'\n');
-        for line in lines(&self.layout) {
+        for line in lines(&self.sample) {
             match split_field(line) {
-                Some([name, _, end]) => {
-                    [name, values.next().unwrap_or_default(), end]
-                        .iter()
-                        .for_each(|part| text.extend_from_slice(part));
+                Some([name, usual, end]) => {
+                    let own = values.next().and_then(|value| value.strip_prefix(b":"));
+                    for part in [name, own.unwrap_or(usual), end] {
+                        text.extend_from_slice(part);
+                    }
                 }
                 None => text.extend_from_slice(line),
             }
@@ -45,7 +47,8 @@ impl CachedInfo {
 /// The layouts of the stored replies. Unused ones are dropped whenever their number has doubled.
 #[derive(Debug, Default)]
 pub struct InfoLayouts {
-    known: BTreeSet<Arc<[u8]>>,
+    /// The sample of each layout, which is a reply without the values of its fields.
+    known: BTreeMap<Box<[u8]>, Arc<[u8]>>,
     /// Number of layouts that were in use at the last cleanup.
     in_use: usize,
 }
@@ -54,35 +57,44 @@ impl InfoLayouts {
     /// Stores a reply, and shares its layout with the others that have the same.
     pub fn store(&mut self, text: &[u8]) -> CachedInfo {
         let text = &text[..text.len().min(BYTES_MAX)];
-        let (mut layout, mut values) = (Vec::with_capacity(text.len()), Vec::with_capacity(text.len() / 4));
+        let (mut layout, mut own) = (Vec::with_capacity(text.len()), Vec::new());
         for line in lines(text) {
             match split_field(line) {
                 Some([name, value, end]) => {
                     layout.extend_from_slice(name);
                     layout.extend_from_slice(end);
-                    values.extend_from_slice(value);
-                    values.push(b'\n');
+                    own.push(value);
                 }
                 None => layout.extend_from_slice(line),
             }
         }
+        let sample = self.sample(&layout, text);
+        let mut values = Vec::with_capacity(text.len() / 4);
+        for (own, [_, usual, _]) in own.into_iter().zip(lines(&sample).filter_map(split_field)) {
+            if own != usual {
+                values.push(b':');
+                values.extend_from_slice(own);
+            }
+            values.push(b'\n');
+        }
         CachedInfo {
-            layout: self.share(&layout),
+            sample,
             values: values.into(),
         }
     }
 
-    fn share(&mut self, layout: &[u8]) -> Arc<[u8]> {
+    /// Returns the sample of a layout. `text` becomes that of a new one.
+    fn sample(&mut self, layout: &[u8], text: &[u8]) -> Arc<[u8]> {
         if let Some(known) = self.known.get(layout) {
             return known.clone();
         }
         if self.known.len() > 2 * self.in_use {
-            self.known.retain(|layout| Arc::strong_count(layout) > 1);
+            self.known.retain(|_, sample| Arc::strong_count(sample) > 1);
             self.in_use = self.known.len();
         }
-        let layout: Arc<[u8]> = layout.into();
-        self.known.insert(layout.clone());
-        layout
+        let sample: Arc<[u8]> = text.into();
+        self.known.insert(layout.into(), sample.clone());
+        sample
     }
 }
 
@@ -103,11 +115,14 @@ mod tests {
 
     #[test]
     fn every_short_text_is_returned_unchanged() {
-        let alphabet = *b"a:\r\n";
+        let (alphabet, mut layouts) = (*b"a:\r\n", InfoLayouts::default());
+        // Held, so that later texts share their samples.
+        let mut stored = Vec::new();
         for length in 0..=7 {
             for number in 0..1_usize << (2 * length) {
                 let text: Vec<u8> = (0..length).map(|at| alphabet[(number >> (2 * at)) & 3]).collect();
-                assert_eq!(CachedInfo::new(&text).to_bytes(), text);
+                stored.push(layouts.store(&text));
+                assert_eq!(stored.last().unwrap().to_bytes(), text);
             }
         }
     }
@@ -119,12 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn replies_with_the_same_fields_keep_only_their_values() {
+    fn replies_with_the_same_fields_keep_only_the_values_that_differ() {
         let mut layouts = InfoLayouts::default();
-        let first = layouts.store(b"# Server\r\nrun_id:a\r\nconfig_file:\r\n");
-        let second = layouts.store(b"# Server\r\nrun_id:b\r\nconfig_file:/a:b\r\n");
-        assert!(Arc::ptr_eq(&first.layout, &second.layout));
-        assert_eq!(*second.values, *b"b\n/a:b\n");
+        let first = layouts.store(b"# Server\r\nrun_id:a\r\nos:Linux\r\nconfig_file:/a:b\r\n");
+        let second = layouts.store(b"# Server\r\nrun_id:b\r\nos:Linux\r\nconfig_file:\r\n");
+        assert!(Arc::ptr_eq(&first.sample, &second.sample));
+        assert_eq!(*second.values, *b":b\n\n:\n");
     }
 
     #[test]
@@ -135,6 +150,6 @@ mod tests {
             layouts.store(format!("errorstat_{number}:count=1\r\n").as_bytes());
         }
         assert!(layouts.known.len() <= 3, "{}", layouts.known.len());
-        assert!(Arc::ptr_eq(&layouts.store(b"role:slave\r\n").layout, &kept.layout));
+        assert!(Arc::ptr_eq(&layouts.store(b"role:slave\r\n").sample, &kept.sample));
     }
 }

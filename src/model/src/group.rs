@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AnnounceMode, DesiredPrimary, DurationMs, Endpoint, Epoch, GroupConfig, GroupId, GroupName,
+    Address, AnnounceMode, DesiredPrimary, DurationMs, Endpoint, Epoch, GroupConfig, GroupId, GroupMembers, GroupName,
     GroupOverrides, HostName, InstanceInfo, Lineage, LostWrites, NamedReplica, Quarantine, ReadOverride, ReplicaLine,
     RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey,
 };
@@ -29,7 +29,7 @@ pub struct Group {
     /// The current primary: the address that clients get.
     pub primary: Address,
     /// Every instance of the group by address, the primary included.
-    pub members: BTreeMap<Address, Member>,
+    pub members: GroupMembers,
     /// Host names of members. A member moves when its name resolves to another address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<Address, HostName>,

@@ -58,7 +58,7 @@ pub fn group() -> Group {
         config: GroupConfig::default(),
         own: GroupOverrides::default(),
         primary,
-        members: BTreeMap::from([(primary, member("a"))]),
+        members: [(primary, member("a"))].into_iter().collect(),
         hosts: BTreeMap::new(),
         other_addresses: BTreeMap::new(),
         epoch: 0,

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, CollectMap, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupName, GroupOverrides,
-    Member, Membership, OriginalMonitorArgs, RunId, Setting, SettingOverrides, settings,
+    Address, CollectMap, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupMembers, GroupName,
+    GroupOverrides, Member, Membership, OriginalMonitorArgs, RunId, Setting, SettingOverrides, settings,
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
@@ -118,7 +118,7 @@ fn form_anew(
     let from_host = group.hosts.remove(&group.primary);
     group.hosts.clear();
     group.other_addresses.clear();
-    (group.members, group.failover, group.unproven) = (members, None, false);
+    (group.members, group.failover, group.unproven) = (members.into(), None, false);
     group.epoch += 1;
     change.emit(id, EventKind::NewEpoch(group.epoch));
     switch(change, &mut group, (wanted.primary, from_host), false);
@@ -189,7 +189,7 @@ pub(super) fn create(
         config,
         own,
         primary,
-        members,
+        members: members.into(),
         hosts: wanted.host.iter().map(|host| (primary, host.clone())).collect_map(),
         other_addresses: BTreeMap::new(),
         epoch: 0,
@@ -414,7 +414,7 @@ pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &B
 
 /// Returns the members without their observed configuration, whose changes do not raise the group's
 /// version.
-fn without_settings(members: &BTreeMap<Address, Member>) -> BTreeMap<Address, Member> {
+fn without_settings(members: &GroupMembers) -> GroupMembers {
     let mut members = members.clone();
     for member in members.values_mut() {
         (member.priority, member.ephemeral) = (None, false);

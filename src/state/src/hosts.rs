@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Endpoint, EventKind, Group, GroupId, HostName};
+use cfgserver_model::{Address, Endpoint, EventKind, Group, GroupId, HostName, Member};
 
 use crate::apply::{ApplyContext, replica_of};
 use crate::failover::switch;
@@ -24,7 +24,7 @@ pub(super) fn name(mut group: Group, change: &mut ApplyContext<'_>, hosts: &BTre
             continue;
         }
         if !group.members.contains_key(address) {
-            group.members.entry(*address).or_default();
+            group.members.insert(*address, Member::default());
             change.emit(group.id, EventKind::Replica(replica_of(&group, *address)));
         }
         group.hosts.insert(*address, host.clone());
@@ -102,8 +102,9 @@ pub(super) fn readdress(
     }
     // A member that was discovered at that address meanwhile is the same instance: the newer record counts.
     let priority = member.priority;
-    let newer = group.members.entry(to).or_insert(member);
+    let mut newer = group.members.remove(&to).unwrap_or(member);
     newer.priority = newer.priority.or(priority);
+    group.members.insert(to, newer);
     group.hosts.insert(to, host.clone());
     if group.bridges.remove(&from) {
         group.bridges.insert(to);

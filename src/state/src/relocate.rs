@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, EventKind, Failover, FailoverStage, Group, GroupId, ReconfStep, Revision};
+use cfgserver_model::{Address, EventKind, Failover, FailoverStage, Group, GroupId, Member, ReconfStep, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::apply::{ApplyContext, replica_of};
@@ -135,7 +135,8 @@ fn places(
 
 fn move_members(change: &mut ApplyContext<'_>, mut group: Group, places: &AddressRemap) {
     let from_host = group.hosts.get(&group.primary).cloned();
-    places.rekey(&mut group.members);
+    let moved = |(address, member): (&Address, &Member)| Some((places.of(*address)?, member.clone()));
+    group.members = group.members.iter().filter_map(moved).collect();
     places.rekey(&mut group.hosts);
     places.rekey(&mut group.given_up);
     group.bridges = places.of_all(&group.bridges);

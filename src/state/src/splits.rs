@@ -356,7 +356,7 @@ pub(super) fn end_obsolete(change: &mut ApplyContext<'_>, pool: &PoolName) -> Re
         let instances = split
             .instances
             .iter()
-            .filter(|address| group.members.contains_key(*address));
+            .filter(|address| group.members.contains_key(address));
         new.leaving.extend(instances);
         members::want(change, &group, &new)?;
     }

@@ -369,7 +369,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_instance_that_disconnects_the_agent_does_not_count_as_hung() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = cfgserver_io::net::listen(([127, 0, 0, 1], 0).into()).unwrap();
         let at = listener.local_addr().unwrap();
         let former = FormerPrimary {
             address: Address::new(at.ip(), at.port()).unwrap(),

@@ -154,16 +154,17 @@ fn has_former_history(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -
 }
 
 /// Returns the members' recent key counts in one replication stream.
-pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, stream: Option<&Lineage>) -> Vec<KeyCount> {
+pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, replid: &str) -> Vec<KeyCount> {
     let counts = sightings
         .values()
-        .filter_map(|seen| Some(seen.offset_history.key_counts(&stream?.replid)));
-    counts.flatten().copied().collect()
+        .flat_map(|seen| seen.offset_history.key_counts(replid));
+    counts.copied().collect()
 }
 
 /// Returns the members' recent key counts in the recorded primary's replication stream.
 pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
-    key_counts(builder.input.sightings, builder.group.primary_lineage())
+    let stream = builder.group.primary_lineage();
+    stream.map_or_else(Vec::new, |stream| key_counts(builder.input.sightings, &stream.replid))
 }
 
 /// Whether the replica has all that the primary was last seen to have, even if that is nothing.

@@ -217,7 +217,7 @@ fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Addre
         let is_unknown = builder
             .group
             .members
-            .get(*member)
+            .get(member)
             .is_some_and(|member| member.run_id.is_none());
         let never_answered = builder
             .sighting(**member)

@@ -190,7 +190,7 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
 pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Address]) {
     // The primary itself has nothing to follow.
     let copies = |address: &&Address| {
-        let member = group.members.get(*address);
+        let member = group.members.get(address);
         let is_old = || (draft.input.instance)(group, **address).needs_upgrade;
         **address != group.primary && member.is_some_and(|member| !member.synced) && !is_old()
     };

@@ -388,7 +388,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::consensus::types::LogEntry;
+    use crate::consensus::types::{LogEntry, LogId};
 
     #[test]
     fn an_append_with_and_without_the_majority_is_read_by_either_side() {

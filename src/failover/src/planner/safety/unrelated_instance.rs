@@ -187,7 +187,7 @@ impl<'a> Occupant<'a> {
 
     fn is_too_large_for_former_primary(self, switch: &Switch) -> bool {
         let stream = self.own_stream();
-        let samples = key_counts(self.sightings, stream);
+        let samples = self.stream_counts(stream);
         let is_comparable = stream.is_none() || !samples.is_empty();
         // Its stream went on between the samples, and after the last one.
         let ends = samples.iter().map(|count| count.offset);
@@ -203,10 +203,16 @@ impl<'a> Occupant<'a> {
         self.member.lineage.as_ref().filter(|_| self.member.synced)
     }
 
+    /// Returns the recent key counts in `stream` and its parent: a file may be from before the last switch.
+    fn stream_counts(self, stream: Option<&Lineage>) -> Vec<KeyCount> {
+        let ids = stream.into_iter().flat_map(Lineage::ids);
+        ids.flat_map(|replid| key_counts(self.sightings, replid)).collect()
+    }
+
     /// Returns the recent key counts of all members in `stream`, plus those of the other members in
     /// any stream.
     fn key_counts(self, stream: Option<&Lineage>) -> Vec<KeyCount> {
-        let mut counts = key_counts(self.sightings, stream);
+        let mut counts = self.stream_counts(stream);
         // Another restarted instance may be an unrelated server itself.
         let is_proven = |(other, _, shown): &(Address, &Sighting, &InstanceInfo)| {
             let member = &self.group.members[other];

@@ -216,7 +216,7 @@ fn faults(
         faults.push("it has replicas".to_owned());
     }
     let is_same = |member: &&Address| {
-        let run_id = group.members.get(*member).and_then(|member| member.run_id.as_ref());
+        let run_id = group.members.get(member).and_then(|member| member.run_id.as_ref());
         info.run_id.is_real() && run_id == Some(&info.run_id)
     };
     if let Some(member) = group.members.keys().find(is_same) {

@@ -57,7 +57,7 @@ pub(super) fn group() -> Group {
             ..GroupConfig::default()
         },
         primary: v4(2),
-        members: BTreeMap::from([(v4(1), Member::default()), (v4(2), member())]),
+        members: BTreeMap::from([(v4(1), Member::default()), (v4(2), member())]).into(),
         hosts: BTreeMap::new(),
         other_addresses: BTreeMap::new(),
         histories: Vec::new(),
