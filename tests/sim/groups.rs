@@ -57,6 +57,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         901_920,
         905_999,
         907_646,
+        1_231_938_655_000_009_945,
     ],
     seeds: 500,
     goals: reached::goals,

@@ -1,8 +1,6 @@
 //! Finds where a stray or former primary diverged from its group's history, and so which writes
 //! exist only on that instance.
 
-use std::sync::Arc;
-
 use cfgserver_model::{
     Address, Fork, Group, InstanceInfo, Relation, ReplicationPosition, Revision, Switch, Timelines, Timestamp,
 };
@@ -116,7 +114,7 @@ pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>
     let missing = match Timelines::of(group, current).compare(&fork.position(), &end) {
         Relation::Related { own, .. } => own,
         // A later switch accounts for its own loss.
-        Relation::Unknown => continues_after_switch(group, fork, recorded.replid2.as_ref()?).then_some(0)?,
+        Relation::Unknown => (recorded.replid2.is_some() && was_passed_on(group, fork)).then_some(0)?,
     };
     Some(Fork {
         first: fork.first - missing,
@@ -124,17 +122,11 @@ pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>
     })
 }
 
-/// Whether a switch has left the history of `fork`, and `parent` is a later history of the group.
-fn continues_after_switch(group: &Group, fork: &Fork, parent: &Arc<str>) -> bool {
-    let left = || {
-        group
-            .switches
-            .iter()
-            .filter_map(|switch| Some(&switch.fork.as_ref()?.replid))
-    };
-    let is_later =
-        |ids: &mut dyn Iterator<Item = &Arc<str>>| ids.skip_while(|id| **id != fork.replid).any(|id| id == parent);
-    left().any(|id| *id == fork.replid) && (is_later(&mut left()) || is_later(&mut group.histories.iter()))
+/// Whether the history of `fork`, and every later one of the group, ended with a switch instead of a restart.
+fn was_passed_on(group: &Group, fork: &Fork) -> bool {
+    let forks = || group.switches.iter().filter_map(|switch| switch.fork.as_ref());
+    let mut since = group.histories.iter().skip_while(|id| **id != fork.replid).peekable();
+    since.peek().is_some() && since.all(|id| forks().any(|left| left.replid == *id))
 }
 
 /// Writes that a replica may have received from a former primary and that the current primary
@@ -251,22 +243,23 @@ mod tests {
             replid: "first".into(),
             first: 101,
         };
-        let first = |mut seen: InstanceInfo| {
+        let first_after = |histories: &[&str], mut seen: InstanceInfo| {
             let mut group = group();
             group.switches = vec![switched(5, Some(("first", 101)))];
-            group.histories = vec!["older".into(), "first".into(), "second".into()];
+            group.histories = histories.iter().map(|id| (*id).into()).collect();
             seen.primary_offset = 500;
             group.members.get_mut(&group.primary).unwrap().lineage = seen.lineage.clone();
             effective_fork(&group, &fork, Some(&seen)).map(|fork| fork.first)
         };
+        let first = |seen| first_after(&["first"], seen);
         assert_eq!(first(primary("second", Some("first"), 101)), Some(101));
         assert_eq!(
             first(primary("third", Some("second"), 400)),
             Some(101),
             "a second switch, or a later snapshot"
         );
-        assert_eq!(first(primary("restarted", Some("older"), 61)), None);
-        assert_eq!(first(primary("restarted", Some("unrelated"), 400)), None);
+        let copy_of_restarted = primary("third", Some("restarted"), 400);
+        assert_eq!(first_after(&["first", "second"], copy_of_restarted), None);
         assert_eq!(
             first(primary("restarted", Some("first"), 61)),
             Some(61),
