@@ -388,9 +388,12 @@ pub(super) fn follow_up(input: &ClusterInput<'_>, moving: &ShardMove, was_ordere
     }
     // A former leader may have died before its order. That has cost nothing, and the move can begin again.
     let was_tried = was_ordered || input.epoch() != moving.epoch;
+    // The primary died meanwhile, and another replica won its failover. That says nothing against the next switchover.
+    let primary = picture.primary(moving.shard).and_then(|(_, primary)| primary.report());
+    let was_overtaken = primary.is_some_and(|primary| primary.view.own.epoch > moving.epoch);
     if is_promoted {
         work.given_up = None;
-    } else if moving.kind == PromotionKind::Planned && was_tried && !is_left {
+    } else if moving.kind == PromotionKind::Planned && was_tried && !was_overtaken && !is_left {
         let count = work.given_up.map_or(1, |given_up| given_up.count.saturating_add(1));
         let pause_ms = (GIVEN_UP_MS << (count - 1).min(16)).min(GIVEN_UP_MS_MAX);
         work.given_up = Some(ShardMoveBackoff {

@@ -87,6 +87,8 @@ const MOVES: &[ClusterTestCase] = &[
     ("it is given up", |b| { moving(b); b.advance(10_000) }, "record [given_up wishes]"),
     ("and held", |b| { moving(b); b.advance(10_000); steps(b, 1) }, "wait: the last switchover was aborted (h2:7004 was not elected).."),
     ("and tried again", |b| { moving(b); b.advance(10_000); steps(b, 1); b.advance(60_000) }, "..; 4 CLUSTER FAILOVER"),
+    ("another replica replaces the dead primary",
+        |b| { b.meet(8); b.make_replica(8, 1); moving(b); b.promote(8, 1); b.make_replica(4, 8); b.advance(10_000) }, "record [wishes]"),
     ("a wish expires", |b| { wish(b, 4); b.advance(600_000) }, "record []"),
     ("back within four timeouts", |b| back_after(b, 7_999), "await: shard 1: the switchover waits until 01:00:08 UTC.."),
     ("back after four timeouts", |b| back_after(b, 8_000), "..; 1 CLUSTER FAILOVER"),
