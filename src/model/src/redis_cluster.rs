@@ -219,6 +219,9 @@ pub struct ClusterWork {
     /// The last loss of data in each shard.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub losses: BTreeMap<ShardNumber, ShardLoss>,
+    /// Shards whose primaries need a config epoch above this one, with which a dead migration target may return.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub contested_epochs: BTreeMap<ShardNumber, u64>,
 }
 
 /// A primary restarted with fewer keys, before Redis could elect a replica.

@@ -6,6 +6,7 @@
 //! | recorded work is done, or impossible | remove it from the record |
 //! | nodes answer at other addresses than their peers know | introduce them (`CLUSTER MEET`) |
 //! | an operator has declared primaries dead | promote their replicas, or give their slots away |
+//! | the target of a migration was replaced | raise the epochs of the source and the successor |
 //! | slots are migrating | continue the migration |
 //! | an election is due or open, nodes disagree | wait |
 //! | a primary is to move | move it |
@@ -94,6 +95,8 @@ pub enum OrderKind {
         to: ClusterNodeId,
     },
     CancelMigration(AtomicMigrationProtocol),
+    /// `CLUSTER BUMPEPOCH`, to a primary.
+    BumpEpoch,
     /// `CLIENT PAUSE` of writes, to a replica.
     HoldWrites,
     /// `CLIENT UNPAUSE`, to a former primary.
@@ -126,8 +129,7 @@ impl OrderKind {
             return Vec::new();
         };
         let unassign = (!assigned.is_empty()).then(|| with_slots("CLUSTER DELSLOTS", assigned));
-        let bump = with_slots("CLUSTER BUMPEPOCH", &Slots::default());
-        std::iter::once(bump).chain(unassign).collect()
+        std::iter::once(Self::BumpEpoch.args()).chain(unassign).collect()
     }
 
     /// Whether the node must not know any other node when it gets this order.
@@ -153,6 +155,7 @@ impl OrderKind {
             Self::Copy(primary) | Self::CopyAgain(primary) => texts(&["REPLICATE", primary.as_str()]),
             Self::Forget(node) => texts(&["FORGET", node.as_str()]),
             Self::Reset => texts(&["RESET", "HARD"]),
+            Self::BumpEpoch => texts(&["BUMPEPOCH"]),
             Self::DropOutdatedKeys => return texts(&["FLUSHALL"]),
             Self::SaveEmpty => return texts(&["SAVE"]),
             Self::RewriteEmpty => return texts(&["BGREWRITEAOF"]),
@@ -192,7 +195,7 @@ impl OrderKind {
                     !is_replica && is_loaded && !info.loading && info.replicas.is_empty()
                 }
                 Self::CopyAgain(_) | Self::HoldWrites | Self::ReleaseWrites => is_replica,
-                Self::Migrate { .. } | Self::CancelMigration(_) | Self::Inherit { .. } => !is_replica,
+                Self::Migrate { .. } | Self::CancelMigration(_) | Self::Inherit { .. } | Self::BumpEpoch => !is_replica,
                 Self::Reset => is_replica || info.keys == 0,
                 Self::Meet { .. } | Self::Forget(_) => true,
             }
@@ -291,6 +294,7 @@ pub fn next_step(input: &ClusterInput<'_>, was_ordered: bool) -> ClusterDecision
         None => planned().unless(|| input.instability()).or_else(|| slots::next(input)),
     };
     recovery::repair_addresses(input)
+        .or_else(|| slots::raise_epoch(input))
         .or_else(next)
         .unless(|| input.planned_work_blocker())
 }

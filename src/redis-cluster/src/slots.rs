@@ -4,12 +4,13 @@
 //! ```text
 //! goal -> plan -> nodes join -> batch after batch -> nodes leave -> another plan, until one is empty
 //!         places  members       batches              members        progress
-//!         level                 one_slot, targets
+//!         level                 one_slot, targets, epochs
 //! ```
 //!
 //! The conversations that measure slots and move keys are in `conversations/redis_clusters`.
 
 mod batches;
+mod epochs;
 mod level;
 mod members;
 mod one_slot;
@@ -24,6 +25,7 @@ mod tests;
 
 pub(super) use batches::continue_batch;
 pub use batches::{SlotJob, big_key_bytes, record_batch_failure, roll_back_batch};
+pub(super) use epochs::raise_epoch;
 pub use one_slot::{NodeSlotView, SetSlot, SlotIntent, SlotStep, eventual_owner, next_slot_step};
 pub use plan::{PlannedSlots, needs_sizes, plan_bootstrap, plan_slots};
 pub use progress::{adopt_slot_plan, primary_for};

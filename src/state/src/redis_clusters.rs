@@ -17,7 +17,7 @@ use super::outcome::Rejection;
 /// Feature level from which all nodes store Redis Clusters.
 pub const REDIS_CLUSTERS_LEVEL: u32 = 5;
 /// Feature level from which the state machine gives each instance one owner, and records have
-/// migration options, Redis settings, abandoned shards and losses.
+/// migration options, Redis settings, abandoned shards, losses and contested epochs.
 pub const CLUSTER_REPAIRS_LEVEL: u32 = 6;
 
 /// Placement goals for shard primaries, by Redis Cluster and shard. `None` clears a goal.
@@ -77,6 +77,7 @@ impl RedisClusterChange {
         let is_basic = |work: &ClusterWork| {
             work.forgotten.is_empty()
                 && work.losses.is_empty()
+                && work.contested_epochs.is_empty()
                 && work.recovery.iter().all(|recovery| recovery.heir.is_none())
                 && work.slots.iter().all(|slots| {
                     is_default(&slots.options) && slots.batch.iter().all(|batch| batch.evicted_keys.is_none())

@@ -1,7 +1,8 @@
 //! Servers with `cluster-enabled`. Host N is 127.0.1.N.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -16,6 +17,11 @@ const SLOTS: usize = 16_384;
 
 pub(super) fn host(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, number)
+}
+
+fn own_epoch(nodes: &str) -> usize {
+    let own = nodes.lines().find(|line| line.contains("myself")).unwrap();
+    own.split(' ').nth(6).unwrap().parse().unwrap()
 }
 
 pub(super) struct Server {
@@ -76,6 +82,21 @@ impl Server {
     pub(super) fn kill(&mut self) {
         self.deaths.fetch_add(1, Ordering::SeqCst);
         self.process.take().expect("it runs").kill();
+    }
+
+    /// Dies as the target of a migration can: with a new epoch on its disk that no other node has heard of. Returns that epoch.
+    pub(super) fn die_with_unannounced_epoch(&mut self) -> usize {
+        let mut stream = TcpStream::connect(self.address).unwrap();
+        let requests = "CLUSTER BUMPEPOCH\r\nCLUSTER SAVECONFIG\r\nSHUTDOWN NOSAVE NOW\r\n";
+        stream.write_all(requests.as_bytes()).unwrap();
+        _ = stream.read_to_end(&mut Vec::new());
+        self.kill();
+        own_epoch(&fs::read_to_string(self.folder.join("nodes.conf")).unwrap())
+    }
+
+    /// Its config epoch.
+    pub(super) fn epoch(&self) -> usize {
+        own_epoch(self.call(&["CLUSTER", "NODES"]).text())
     }
 
     /// Starts it again without its files, so under a new id.

@@ -41,6 +41,29 @@ fn no_key_is_written_twice_when_the_giver_dies_half_way() {
     shards.wait_closed(40_200);
 }
 
+/// Its replica is elected with the same epoch, and Redis settles the tie by node id.
+#[test]
+fn a_target_that_dies_with_an_unannounced_epoch_returns_as_a_replica() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut shards, _) = two_large_slots(&lab, std::path::Path::new("redis-server"), &[]);
+    // A node with the highest epoch takes no new one.
+    shards.servers[0].call(&["CLUSTER", "BUMPEPOCH"]);
+    let node = watcher(&lab, &shards, "");
+    expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
+    let target = wait_for_keys(&shards);
+    let epoch = shards.servers[target].die_with_unannounced_epoch();
+    wait_for_the_end(&node);
+    wait_until("the source and the successor outrank it", FAILOVER, || {
+        [0, target + 1].iter().all(|at| shards.servers[*at].epoch() > epoch)
+    });
+    let keys = shards.keys();
+    shards.servers[target].restart();
+    wait_until("it replicates its successor", FAILOVER, || {
+        shards.servers[target].copies(&shards.servers[target + 1])
+    });
+    assert_eq!(shards.keys(), keys);
+}
+
 /// Each round makes one shard fuller, reshards, and kills another process after another time.
 #[test]
 #[ignore = "scripts/test --all"]

@@ -164,6 +164,14 @@ impl Server {
         }
     }
 
+    /// Takes a new epoch without a vote, unless it has the highest one.
+    pub(super) fn bump_epoch(&mut self) {
+        if self.epoch != self.current_epoch {
+            self.current_epoch += 1;
+            self.epoch = self.current_epoch;
+        }
+    }
+
     /// The epoch of its shard's primary.
     pub(super) fn shard_epoch(&self) -> u64 {
         self.epoch_of(self.primary.unwrap_or(self.id))

@@ -227,10 +227,7 @@ impl World {
     fn take_slot(&mut self, at: Index, slot: u16) {
         let server = &mut self.servers[at];
         server.slots.shard_of.extend(server.claim().map(|shard| (slot, shard)));
-        if server.epoch != server.current_epoch {
-            server.current_epoch += 1;
-            server.epoch = server.current_epoch;
-        }
+        server.bump_epoch();
         self.broadcast(at, Kind::Ping);
     }
 
@@ -263,7 +260,7 @@ impl World {
             }
             [
                 "CLUSTER",
-                "SETSLOT" | "MIGRATION" | "MIGRATESLOTS" | "CANCELSLOTMIGRATIONS",
+                "SETSLOT" | "BUMPEPOCH" | "MIGRATION" | "MIGRATESLOTS" | "CANCELSLOTMIGRATIONS",
                 ..,
             ]
             | ["CLIENT", "PAUSE" | "UNPAUSE", ..]
@@ -293,6 +290,7 @@ impl World {
             ["CLUSTER", "SETSLOT", slot, word, node @ ..] => {
                 return self.set_slot(at, slot.parse().unwrap(), word, node.first().map(|node| id(node)));
             }
+            ["CLUSTER", "BUMPEPOCH"] => self.servers[at].bump_epoch(),
             ["MIGRATE", ip, port, _, _, _, rest @ ..] => {
                 return self.migrate(at, Address::parse(ip, port).unwrap(), rest);
             }

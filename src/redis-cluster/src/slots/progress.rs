@@ -6,7 +6,7 @@ use cfgserver_model::{
     SlotGoal, SlotWork,
 };
 
-use super::{PlannedSlots, SlotJob, batches, members};
+use super::{PlannedSlots, SlotJob, batches, epochs, members};
 use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 
 /// Maximum number of plans for one goal.
@@ -122,6 +122,7 @@ pub fn adopt_slot_plan(input: &ClusterInput<'_>, planned: PlannedSlots) -> Clust
 /// Updates the plan to match the nodes, and ends work of which nothing is left.
 pub(crate) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     members::note_absent(input, work);
+    epochs::update(input, work);
     let Some(mut slots) = work.slots.take_if(|slots| slots.batch.is_none()) else {
         return;
     };

@@ -318,6 +318,21 @@ fn come_back_with(bench: &mut MockCluster, history: &str, offset: u64) {
     (bench.info(1).keys, bench.info(1).loaded) = (7, LoadedKeys::Snapshot(20));
 }
 
+/// Node 5 replaces the target of the batch.
+fn replace_target(bench: &mut MockCluster) {
+    work(bench, 2);
+    bench.promote(5, 2);
+    bench.kill(2);
+    step(bench);
+}
+
+fn bump(bench: &mut MockCluster, node: u8) {
+    let epoch = bench.answers(node).info.current_epoch + 1;
+    bench.update_all_views(node, |line| line.epoch = epoch);
+    (1..=6).for_each(|node| bench.answers(node).info.current_epoch = epoch);
+    step(bench);
+}
+
 fn fail_thrice(bench: &mut MockCluster) {
     importing(bench, true);
     bench.answers(2).migrations[0].is_running = false;
@@ -340,6 +355,12 @@ const STEPS: &[ClusterTestCase] = &[
     ("but not before slots that are open", |b| { work(b, 2); b.drain(3) }, "keys"),
     ("any primary is silent", |b| { work(b, 2); b.cut(3) }, "wait: h3:7003, the primary of shard 3, is not responding"),
     ("the giver is dead", |b| { work(b, 2); b.kill(1); step(b); }, "record; 4 CLIENT PAUSE 3000 WRITE"),
+    ("the target was replaced", replace_target, "record; 1 CLUSTER BUMPEPOCH"),
+    ("the source has a new epoch", |b| { replace_target(b); bump(b, 1) }, "record; 5 CLUSTER BUMPEPOCH"),
+    ("so has the successor", |b| { replace_target(b); bump(b, 1); bump(b, 5) }, "keys"),
+    ("epochs are raised after a cancel too", |b| { replace_target(b); cancel(b) }, "record; 1 CLUSTER BUMPEPOCH"),
+    ("but not while nodes have different ones", |b| { replace_target(b); b.answers(3).info.current_epoch -= 1 }, "keys"),
+    ("nor during an atomic migration", |b| { replace_target(b); b.answers(3).is_migrating = true }, "keys"),
     ("only the leader misses it", |b| { work(b, 2); b.cut(1) }, "wait: h1:7001, .."),
     ("it has not heard of its successor", |b| { work(b, 2); let own = b.answers(1).view.own.clone(); b.promote(4, 1); b.poll(); b.answers(1).view.own = own }, "wait: h1:7001 does not know yet that it was replaced as primary"),
     ("cancelled between two batches", |b| { work(b, 1); cancel(b) }, "record: the resharding by memory was cancelled"),

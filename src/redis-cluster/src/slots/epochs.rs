@@ -1,0 +1,52 @@
+//! Keeps a dead migration target from winning its slots back when it returns.
+//!
+//! A target takes slots under a new config epoch, which it saves before it tells any other node. If it dies in between, its replica is
+//! elected with that same epoch. Redis settles the tie by node id, so the dead node may return as the primary and overwrite its successor
+//! with old data, or none. It also outranks the source, which still serves the migrated slots. Both therefore get a higher epoch.
+
+use cfgserver_model::{ClusterNodeReport, ClusterWork};
+use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
+
+use super::primary_for;
+use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
+
+/// Records the epoch at which the target of the batch was replaced, and forgets the shards that have passed it.
+pub(super) fn update(input: &ClusterInput<'_>, work: &mut ClusterWork) {
+    let picture = input.snapshot;
+    let route = work
+        .slots
+        .as_mut()
+        .and_then(|slots| slots.batch.as_mut()?.route.as_mut());
+    if let Some(route) = route.filter(|_| input.state.header().level >= CLUSTER_REPAIRS_LEVEL)
+        && let Some((id, successor)) = primary_for(picture, &route.to).filter(|(id, _)| **id != route.to)
+        && let Some((shard, report)) = successor.shard.zip(successor.report())
+    {
+        let epoch = report.view.own.epoch;
+        work.contested_epochs.extend([(route.from, epoch), (shard, epoch)]);
+        route.to.clone_from(id);
+    }
+    work.contested_epochs.retain(|shard, epoch| {
+        let has_passed = |report: &ClusterNodeReport| report.view.own.epoch > *epoch;
+        let primary = picture.primary(*shard);
+        primary.is_some_and(|(_, primary)| !primary.report().is_some_and(has_passed))
+    });
+}
+
+/// Raises one contested epoch. A primary with a new epoch wins every dispute, so all must agree on the slots, and no slot may change hands
+/// meanwhile.
+pub(crate) fn raise_epoch(input: &ClusterInput<'_>) -> ClusterDecision {
+    let (picture, contested) = (input.snapshot, &input.cluster.work.contested_epochs);
+    let mut primaries = contested.keys().filter_map(|shard| {
+        let (_, primary) = picture.primary(*shard)?;
+        Some((primary.address, primary.report()?))
+    });
+    // The node with the highest epoch takes no new one.
+    let Some((address, report)) = primaries.find(|(_, report)| report.view.own.epoch < input.epoch()) else {
+        return ClusterDecision::Idle;
+    };
+    let is_migrating = picture.reachable_nodes().any(|(_, report)| report.is_migrating);
+    match is_migrating || input.instability().is_some() {
+        true => ClusterDecision::Idle,
+        false => ClusterDecision::order(vec![ClusterOrder::new(address, report, OrderKind::BumpEpoch)]),
+    }
+}
