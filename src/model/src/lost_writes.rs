@@ -40,6 +40,13 @@ pub struct LostWrites {
     pub run_id: Option<RunId>,
 }
 
+impl LostWrites {
+    /// Whether both reports are about what one process lost by one switch. The later one may count more.
+    pub fn has_same_origin(&self, other: &Self) -> bool {
+        (self.instance, self.switch, &self.run_id) == (other.instance, other.switch, &other.run_id)
+    }
+}
+
 /// A file of lost writes on a cfgserver node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeLostWritesFile {

@@ -9,10 +9,7 @@ use crate::apply::{ApplyContext, replica_of};
 
 pub(super) fn lose(change: &mut ApplyContext<'_>, id: GroupId, lost: &LostWrites) -> Result<(), Rejection> {
     let group = change.state.group(id).ok_or(Rejection::NoSuchGroup)?;
-    let is_known = |known: &Arc<LostWrites>| {
-        known.run_id == lost.run_id
-            && (known.instance, &known.loss, known.switch) == (lost.instance, &lost.loss, lost.switch)
-    };
+    let is_known = |known: &Arc<LostWrites>| known.has_same_origin(lost) && known.loss == lost.loss;
     // What was saved stays within reach.
     let has_file = |known: &Arc<LostWrites>| {
         let is_same = known.switch == lost.switch && known.instance == lost.instance;

@@ -69,14 +69,16 @@ impl PendingResync<'_> {
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
         let primary = primary.and_then(|sighting| sighting.last_info);
         if info.role == Role::Replica {
-            // Its source has all that it has, and is accounted for in its turn. That turn never comes for a keeper, nor for a
-            // member that an operator has pointed at the primary, as may have happened to an unreachable one.
+            // Its source has all that it has, and is accounted for in its turn. That turn never comes for a keeper, a quarantined
+            // member, or one that an operator has pointed at the primary, as may have happened to an unreachable one.
             let is_accounted_later = |source| {
                 let seen = context.sightings().sighting(self.group.id, source);
                 let info = seen
                     .filter(|seen| seen.verdict == Verdict::Up)
                     .and_then(|seen| seen.last_info);
-                info.is_some_and(|info| info.primary != Some(self.group.primary))
+                let member = self.group.members.get(&source);
+                member.is_some_and(|member| member.quarantine.is_none())
+                    && info.is_some_and(|info| info.primary != Some(self.group.primary))
             };
             let is_covered = info.primary_link_up && info.primary.is_none_or(is_accounted_later);
             let surplus = surplus_of_replica(self.group, &info, primary.as_deref());
@@ -271,8 +273,7 @@ impl PendingResync<'_> {
         // With slow disks, the report of the previous attempt is committed by now.
         let state = context.state();
         let known = state.group(self.group.id).and_then(|group| group.lost.as_ref());
-        let is_known = known
-            .is_some_and(|known| (known.instance, known.switch) == (address, lost.switch) && known.loss.is_possible());
+        let is_known = known.is_some_and(|known| known.has_same_origin(&lost) && known.loss.is_possible());
         match matches!(committed, Some(Ok(_))) || is_known || !lost.loss.is_possible() {
             true => Ok(()),
             false => Err(OrderError::LossUnreported),
