@@ -184,7 +184,8 @@ fn copied_other_data(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
     identity::synced_foreign_data(builder.group, member, &info)
 }
 
-/// Whether the candidate completed a full resync from an empty primary just before its promotion.
+/// Whether the candidate completed a full resync from a primary that had restarted empty, just before its promotion. Clients may
+/// have written to that primary since.
 fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, info: &InstanceInfo) -> bool {
     let Some(member) = builder.group.members.get(&failover.candidate) else {
         return false;
@@ -192,7 +193,9 @@ fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, info: &Instance
     let its = info.lineage.as_ref();
     let known = [member.lineage.as_ref(), builder.group.primary_lineage()];
     let kept = its.is_none() || known.into_iter().any(|known| related(its, known));
-    member.non_empty && info.keys == 0 && !kept
+    // Some servers show no origin after a promotion.
+    let has_other_origin = its.is_some_and(|its| its.replid2.is_some());
+    member.non_empty && !kept && (info.keys == 0 || has_other_origin)
 }
 
 /// Whether the candidate completed a full resync of another group's data just before its promotion.
@@ -206,11 +209,11 @@ fn has_data_of_another_group(builder: &PlanBuilder<'_>, failover: &Failover, inf
 fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &SentOrder) -> Option<CandidateStatus> {
     match memory.answer.as_ref()? {
         Ok(Some(info)) if is_other_process(failover, info) => Some(CandidateStatus::Lost("restarted".into())),
-        // The candidate stays a stray master, and the next failover selects a replica that still has the data.
-        Ok(Some(info)) if lost_its_data(builder, failover, info) => Some(CandidateStatus::Lost("lost its data".into())),
         Ok(Some(info)) if has_data_of_another_group(builder, failover, info) => {
             Some(CandidateStatus::Lost("copied other data".into()))
         }
+        // The candidate stays a stray master, and the next failover selects a replica that still has the data.
+        Ok(Some(info)) if lost_its_data(builder, failover, info) => Some(CandidateStatus::Lost("lost its data".into())),
         Ok(Some(info)) if info.role == Role::Primary => Some(CandidateStatus::Promoted(info.clone())),
         Ok(Some(_)) => Some(CandidateStatus::Lost("stayed a replica".into())),
         Err(OrderFailure::OtherProcess) => Some(CandidateStatus::Lost("restarted".into())),

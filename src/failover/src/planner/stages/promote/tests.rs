@@ -251,11 +251,12 @@ fn a_primary_that_goes_down_while_the_pause_is_being_ordered_is_waited_for() {
 /// The candidate had completed the copy of an empty primary just before the promotion.
 #[test]
 fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
-    let proposed = |keys: u64, replid: &str| {
+    let proposed = |keys: u64, replid: &str, origin: Option<&str>| {
         let mut case = Case::new();
         let mut promoted = healthy_info("b", Role::Primary);
         promoted.keys = keys;
-        promoted.lineage.as_mut().unwrap().replid = replid.into();
+        let lineage = promoted.lineage.as_mut().unwrap();
+        (lineage.replid, lineage.replid2) = (replid.into(), origin.map(Into::into));
         case.answer(CANDIDATE, "b", Order::Promote, promoted);
         let mut commands = case.plan().into_iter().filter_map(|action| match action {
             Action::Propose(command) => Some(command),
@@ -267,14 +268,19 @@ fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
         Command::AbortFailover { fault, .. } => *fault == FailoverAbortReason::Candidate(why.into()),
         _ => false,
     };
-    assert!(given_up(&proposed(0, "of nothing"), "lost its data"));
+    assert!(given_up(&proposed(0, "of nothing", None), "lost its data"));
     assert!(
-        given_up(&proposed(1, "their-data"), "copied other data"),
+        given_up(&proposed(3, "new", Some("of nothing")), "lost its data"),
+        "clients had written to the empty primary"
+    );
+    assert!(
+        given_up(&proposed(1, "their-data", None), "copied other data"),
         "data of another group"
     );
     let complete = |command: &Command| matches!(command, Command::CompletePromotion { .. });
-    assert!(complete(&proposed(0, "data")), "its keys were deleted");
-    assert!(complete(&proposed(1, "data")));
+    assert!(complete(&proposed(0, "new", Some("data"))), "its keys were deleted");
+    assert!(complete(&proposed(1, "new", Some("data"))));
+    assert!(complete(&proposed(1, "new", None)), "it shows no origin");
 }
 
 /// The candidate had been the primary a second ago, and the last INFO on its connection still shows that.
