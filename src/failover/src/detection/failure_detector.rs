@@ -20,6 +20,8 @@ const PERIOD_MAX_MS: DurationMs = 1_000;
 const CALM_MAX_MS: DurationMs = 3_000;
 /// Number of PINGs per down-after period, unless the minimum interval allows fewer.
 const PINGS_IN_DOWN_AFTER: DurationMs = 10;
+/// Minimum PING interval for a replica at [`ProbeLevel::Sparse`].
+const SPARSE_REPLICA_MS: DurationMs = 2_000;
 /// Time beyond down-after for which an instance recorded as primary may report `role:slave`. INFO is read once a
 /// second, and one report is not enough.
 const ROLE_GRACE_MS: DurationMs = 2_000;
@@ -64,6 +66,8 @@ pub enum ProbeLevel {
     /// rarely, because the leader selects candidates from its own sightings and nodes vote only on
     /// primaries.
     Distant,
+    /// Down to half the normal rate, in a healthy group of a large fleet.
+    Sparse,
     /// Normal rate in a healthy group.
     #[default]
     Calm,
@@ -161,18 +165,39 @@ impl DetectorRules {
     pub fn period_ms(&self) -> DurationMs {
         let slowest = self.slowest_ms();
         let share_ms = self.down_after_ms / PINGS_IN_DOWN_AFTER;
+        let bounded = |ms: DurationMs| ms.clamp(self.min_interval_ms.min(slowest), slowest);
         let rarely_ms = match (self.recorded_role, self.level) {
             (_, ProbeLevel::Remote) => REMOTE_MS,
             (Role::Replica, ProbeLevel::Distant) => self.down_after_ms.clamp(PERIOD_MAX_MS, DISTANT_MAX_MS),
             (Role::Replica, ProbeLevel::Near) => slowest,
             (Role::Replica, ProbeLevel::Calm) => share_ms.clamp(PERIOD_MAX_MS, CALM_MAX_MS),
-            (Role::Primary, ProbeLevel::Distant | ProbeLevel::Calm) if share_ms > PERIOD_MAX_MS => {
+            (Role::Replica, ProbeLevel::Sparse) => share_ms.clamp(SPARSE_REPLICA_MS, CALM_MAX_MS),
+            (Role::Primary, ProbeLevel::Distant | ProbeLevel::Sparse | ProbeLevel::Calm)
+                if share_ms > PERIOD_MAX_MS =>
+            {
                 share_ms.min(CALM_MAX_MS)
             }
-            _ => return share_ms.clamp(self.min_interval_ms.min(slowest), slowest),
+            (Role::Primary, ProbeLevel::Sparse) => return bounded(2 * share_ms),
+            _ => return bounded(share_ms),
         };
         // A ceiling below a second is an operator's setting, and holds at every probe level.
         if slowest < PERIOD_MAX_MS { slowest } else { rarely_ms }
+    }
+
+    /// Returns how long after its last reply the silence of a primary begins to count. At
+    /// [`ProbeLevel::Sparse`] that reply is older, on average by this much, and a pause would be taken
+    /// for an outage sooner.
+    fn grace_ms(&self) -> DurationMs {
+        match (self.recorded_role, self.level) {
+            (Role::Primary, ProbeLevel::Sparse) => {
+                let calm = Self {
+                    level: ProbeLevel::Calm,
+                    ..*self
+                };
+                (self.period_ms() - calm.period_ms()) / 2
+            }
+            _ => 0,
+        }
     }
 }
 
@@ -222,9 +247,12 @@ impl FailureDetector {
 
     /// Records that a PING was sent or a connection attempt started.
     pub fn on_probe_sent(&mut self, now: Instant) {
-        if !self.asked && self.is_asked_rarely() {
-            // With minutes between two PINGs, silence counts from the PING, not from the last reply.
-            self.silent_from = now;
+        if !self.asked {
+            self.silent_from = match self.is_asked_rarely() {
+                // With minutes between two PINGs, silence counts from the PING, not from the last reply.
+                true => now,
+                false => self.silent_from.min(now),
+            };
         }
         self.asked = true;
     }
@@ -240,7 +268,7 @@ impl FailureDetector {
         if matches!(answer, PingReply::Pong | PingReply::Busy) {
             self.ok_at = Some(now);
             self.out_of_sight = false;
-            self.silent_from = now;
+            self.silent_from = now.plus(self.rules.grace_ms());
             self.asked = false;
         }
     }

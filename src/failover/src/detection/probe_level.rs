@@ -6,6 +6,9 @@ use cfgserver_model::{GroupId, NodeId, Role, Verdict};
 
 use super::{FailureDetector, ProbeLevel};
 
+/// From this many groups on, PINGs take most of a node's CPU time, and healthy groups get fewer.
+const LARGE_FLEET_GROUPS: usize = 500;
+
 named_enum! {
     /// How many nodes probe a primary closely while its group is healthy.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
@@ -61,6 +64,20 @@ impl ProbeLevels {
                 replicas: ProbeLevel::Remote,
             },
         }
+    }
+
+    /// Returns the levels in a fleet of so many groups.
+    #[must_use]
+    pub fn in_fleet_of(self, groups: usize) -> Self {
+        let [primary, replicas] = [self.primary, self.replicas].map(|level| match level {
+            ProbeLevel::Calm if Self::is_large_fleet(groups) => ProbeLevel::Sparse,
+            other => other,
+        });
+        Self { primary, replicas }
+    }
+
+    pub fn is_large_fleet(groups: usize) -> bool {
+        groups >= LARGE_FLEET_GROUPS
     }
 
     /// Returns the probe level for an instance with this recorded role while its group is healthy.

@@ -736,7 +736,8 @@ impl InstanceProbe {
     /// Whether this node leads, or may lead next, and the instance is a primary without a known replica.
     fn may_get_its_first_replica(&self) -> bool {
         let group = &self.context.group;
-        self.context.levels.replicas == ProbeLevel::Calm && group.primary == self.address && group.members.len() == 1
+        let may_lead = matches!(self.context.levels.replicas, ProbeLevel::Calm | ProbeLevel::Sparse);
+        may_lead && group.primary == self.address && group.members.len() == 1
     }
 
     /// Sends `CLIENT SETNAME` again if the client name has changed.

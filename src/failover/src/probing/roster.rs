@@ -65,16 +65,17 @@ impl Roster {
         let before = std::mem::replace(self, new);
         let mut changes = Vec::new();
         let mut starts = Vec::new();
+        let is_large = |roster: &Self| ProbeLevels::is_large_fleet(roster.state.group_count());
         let same_nodes = before.leader == self.leader && before.electorate == self.electorate;
+        let same_levels = same_nodes && is_large(&before) == is_large(self);
         for (id, group) in self.state.groups_changed_since(&before.state) {
             match group {
-                Some(group) if same_nodes => self.follow_group(group, &before, &mut changes, &mut starts),
+                Some(group) if same_levels => self.follow_group(group, &before, &mut changes, &mut starts),
                 Some(_) => {}
                 None => changes.push(RosterChange::Forget(id)),
             }
         }
-        if !same_nodes {
-            // Which node watches what depends on them.
+        if !same_levels {
             for group in self.state.groups() {
                 self.follow_group(group, &before, &mut changes, &mut starts);
             }
@@ -122,6 +123,7 @@ impl Roster {
     fn levels(&self, group: &Group) -> ProbeLevels {
         let about = (group.id, group.config.quorum);
         ProbeLevels::of(self.probing, self.node, self.leader, &self.electorate, about)
+            .in_fleet_of(self.state.group_count())
     }
 }
 
@@ -182,6 +184,21 @@ mod tests {
             (2, true),
             "any node may lead next"
         );
+    }
+
+    #[test]
+    fn all_groups_change_their_level_when_the_fleet_becomes_large_or_small() {
+        let small = (1..500).fold(Arc::default(), |state: Arc<State>, port| with_group(&state, port));
+        let mut roster = Roster::new(1, Probing::All);
+        let mut count = |state: &Arc<State>, level| {
+            let changes = follow(&mut roster, state, 1);
+            changes.iter().filter(|change| change.ends_with(level)).count()
+        };
+        assert_eq!(count(&small, "Calm"), 499);
+        let large = with_group(&small, 500);
+        assert_eq!(count(&large, "Sparse"), 500);
+        assert_eq!(count(&with_group(&large, 501), "Sparse"), 1);
+        assert_eq!(count(&small, "Calm"), 499);
     }
 
     #[test]

@@ -132,6 +132,58 @@ fn an_acceptable_reply_makes_the_instance_up_again() {
     assert_eq!(detector.update_verdict(at(1_300)), UP);
 }
 
+const SPARSE: DetectorRules = DetectorRules {
+    level: ProbeLevel::Sparse,
+    ..RULES
+};
+
+#[test]
+fn a_large_fleet_gets_half_as_many_of_the_frequent_pings() {
+    let periods = |recorded_role| {
+        [200, 1_000, 3_000, 8_000, 20_000, 30_000].map(|down_after_ms| {
+            DetectorRules {
+                recorded_role,
+                down_after_ms,
+                ..SPARSE
+            }
+            .period_ms()
+        })
+    };
+    assert_eq!(periods(Role::Primary), [50, 200, 600, 1_000, 2_000, 3_000]);
+    assert_eq!(periods(Role::Replica), [2_000, 2_000, 2_000, 2_000, 2_000, 3_000]);
+}
+
+/// Returns how long after a failure the primary is Down. It fails `age_ms` after a reply.
+fn detection_ms(rules: DetectorRules, age_ms: u64, closes_connection: bool) -> u64 {
+    let mut detector = up(rules);
+    let next_probe_ms = if closes_connection { age_ms } else { rules.period_ms() };
+    if closes_connection {
+        detector.configure(
+            DetectorRules {
+                level: ProbeLevel::Near,
+                ..rules
+            },
+            at(100 + age_ms),
+        );
+    }
+    detector.on_probe_sent(at(100 + next_probe_ms));
+    let is_down = |ms: &u64| detector.cause(at(100 + age_ms + ms)).is_some();
+    (0..).find(is_down).unwrap()
+}
+
+#[test]
+fn fewer_pings_detect_a_hang_equally_soon_on_average_and_a_crash_never_later() {
+    let times = |rules: DetectorRules, closes| {
+        let times = Vec::from_iter((0..=rules.period_ms()).map(|age_ms| detection_ms(rules, age_ms, closes)));
+        let mean = times.iter().sum::<u64>() / times.len() as u64;
+        (times[times.len() - 1], mean, times[0])
+    };
+    assert_eq!(times(RULES, false), (900, 950, 1_000));
+    assert_eq!(times(SPARSE, false), (850, 950, 1_050));
+    assert_eq!(times(RULES, true), (900, 950, 1_000));
+    assert_eq!(times(SPARSE, true), (850, 943, 1_000));
+}
+
 #[test]
 fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
     let rules = |down_after_ms, recorded, pace| DetectorRules {
