@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn every_shape_is_decoded_and_no_part_of_it() {
-        let bytes = encode_after(&[], &shapes());
+        let bytes = pack(&shapes());
         assert_eq!(decode_exact(&bytes), Ok(shapes()));
         for length in 0..bytes.len() {
             assert!(decode_exact::<Vec<Shape>>(&bytes[..length]).is_err(), "{length}");
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn damaged_bytes_are_rejected_or_read_as_the_library_reads_them() {
-        let bytes = encode_after(&[], &shapes());
+        let bytes = pack(&shapes());
         for (at, byte) in (0..bytes.len()).flat_map(|at| (0..=u8::MAX).step_by(5).map(move |byte| (at, byte))) {
             let mut damaged = bytes.clone();
             damaged[at] = byte;
@@ -325,17 +325,14 @@ mod tests {
             known: u8,
         }
         let (added, known) = (shapes(), 7);
-        assert_eq!(
-            decode_exact(&encode_after(&[], &Later { added, known })),
-            Ok(Older { known })
-        );
+        assert_eq!(decode_exact(&pack(&Later { added, known })), Ok(Older { known }));
     }
 
     #[test]
     fn deep_nesting_is_rejected() {
         let nested = |depth| (0..depth).fold(Shape::Unit, |inner, _| Shape::Newtype(Some(Box::new(inner))));
         for (depth, is_accepted) in [(DEPTH_MAX - 1, true), (DEPTH_MAX + 1, false)] {
-            let bytes = encode_after(&[], &nested(depth));
+            let bytes = pack(&nested(depth));
             assert_eq!(decode_exact::<Shape>(&bytes).is_ok(), is_accepted);
             assert_eq!(decode_exact::<IgnoredAny>(&bytes).is_ok(), is_accepted);
         }

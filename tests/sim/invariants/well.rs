@@ -71,18 +71,13 @@ fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
     if group.failover.is_some() {
         return Err("a failover is open".to_owned());
     }
-    let follows_outsider = instance
-        .follows
-        .is_some_and(|source| group.members.get(&source).is_none_or(|member| member.run_id.is_none()));
-    let has_copied = instance.link_up() || instance.was_overwritten;
-    if Limit::UnknownSource.applies(scene, follows_outsider && instance.running && has_copied) {
-        return Ok(());
-    }
-    let source = instance
-        .follows
-        .and_then(|source| Some((source, scene.server_at(source)?)));
-    let follows_unknown_process = source.is_some_and(|(source, server)| !is_vouched_for(group, source, server));
-    if Limit::NotVouchedFor.applies(scene, follows_unknown_process && instance.running && has_copied) {
+    let is_outsider = |source: Address| {
+        let was_seen = group.members.get(&source).is_some_and(|member| member.run_id.is_some());
+        let is_accepted = |server| is_vouched_for(group, source, server);
+        !was_seen || !scene.server_at(source).is_none_or(is_accepted)
+    };
+    let has_copied = instance.running && (instance.link_up() || instance.was_overwritten);
+    if Limit::UnknownSource.applies(scene, has_copied && instance.follows.is_some_and(is_outsider)) {
         return Ok(());
     }
     if !serves {

@@ -38,21 +38,23 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         }
         return;
     }
+    builder.propose(learn(builder, changes));
+}
+
+fn learn(builder: &PlanBuilder<'_>, members: BTreeMap<Address, Member>) -> Command {
     let (group, on) = builder.target();
-    builder.propose(Command::Learn {
-        group,
-        on,
-        members: changes,
-    });
+    Command::Learn { group, on, members }
 }
 
 /// Proposes the records of replicas that have finished their first sync. The selection passes over them until then.
 pub(super) fn plan_new_copies(builder: &mut PlanBuilder<'_>) {
+    if builder.group.replicas().all(|(_, replica)| replica.synced) {
+        return;
+    }
     let mut members = changed_members(builder);
     members.retain(|address, updated| is_new_copy(builder.group, *address, updated));
     if !members.is_empty() {
-        let (group, on) = builder.target();
-        builder.propose(Command::Learn { group, on, members });
+        builder.propose(learn(builder, members));
     }
 }
 
@@ -75,9 +77,7 @@ pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -
         joining: false,
         ..member.with_accepted_data(&info, Some(StaleReason::Restarted))
     };
-    let (group, on) = builder.target();
-    let members = [(address, accepted)].into();
-    Some(Command::Learn { group, on, members })
+    Some(learn(builder, [(address, accepted)].into()))
 }
 
 /// Returns the updated records of members whose INFO differs from what is recorded.

@@ -261,6 +261,26 @@ fn a_new_copy_is_on_record_before_the_restarted_primary_that_it_may_beat() {
     assert_eq!(recorded("a"), [ADDRESSES[1]], "nothing is new about the primary");
 }
 
+#[test]
+fn a_failover_waits_only_for_the_record_of_a_new_copy() {
+    let is_proposed = |was_synced, replica: InstanceInfo| {
+        let mut known = group();
+        let before = Member {
+            synced: was_synced,
+            ..member("b")
+        };
+        known.members.insert(ADDRESSES[1], before);
+        planning(&known, &[(ADDRESSES[1], &replica)], |builder| {
+            let mut builder = PlanBuilder::new(builder.input, builder.state, NOW);
+            plan_new_copies(&mut builder);
+            builder.has_proposal()
+        })
+    };
+    let copy = |run_id| healthy_info(run_id, Role::Replica);
+    assert!(is_proposed(false, copy("b")));
+    assert!(!is_proposed(true, copy("b, restarted")));
+}
+
 /// It was switched off after it had left, and its primary had hung meanwhile: it was a replica again, and down for good.
 #[test]
 fn a_listed_replica_that_is_silent_is_not_discovered() {

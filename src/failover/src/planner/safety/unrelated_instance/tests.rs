@@ -19,6 +19,10 @@ struct Found {
     histories: Vec<Arc<str>>,
     /// The group is from a backup.
     is_restored: bool,
+    /// What the member reported before, oldest first.
+    earlier: Vec<InstanceInfo>,
+    /// What a third member reports.
+    replica: Option<InstanceInfo>,
 }
 
 impl Found {
@@ -34,6 +38,8 @@ impl Found {
             primary,
             histories: Vec::new(),
             is_restored: false,
+            earlier: Vec::new(),
+            replica: None,
         }
     }
 
@@ -68,10 +74,16 @@ impl Found {
         group.histories.clone_from(&self.histories);
         group.unproven = self.is_restored;
         let seen = [(PRIMARY, self.primary.clone()), (MEMBER, self.info.clone())];
-        let seen = seen.map(|(address, info)| (address, up_sighting(info, Instant(1))));
+        let mut seen = BTreeMap::from(seen.map(|(address, info)| (address, up_sighting(info, Instant(1)))));
+        let history = Arc::make_mut(&mut seen.get_mut(&MEMBER).unwrap().offset_history);
+        self.earlier.iter().for_each(|info| history.record(info, Instant(1)));
+        if let Some(replica) = &self.replica {
+            group.members.insert(ADDRESSES[2], member("c"));
+            seen.insert(ADDRESSES[2], up_sighting(replica.clone(), Instant(1)));
+        }
         let mut input = PlannerInput {
             group: &group,
-            sightings: &BTreeMap::from(seen),
+            sightings: &seen,
             ..scene()
         };
         input.times.log = NOW;
@@ -287,4 +299,45 @@ fn an_empty_file_of_a_dead_replica_does_not_vouch_for_keys_that_clients_wrote() 
     assert!(in_its_directory(0).with(|found| found.info.keys = 0).is_ours());
     assert!(in_its_directory(0).replaced(5_000).is_ours(), "of the group's clients");
     assert!(in_its_directory(3).is_ours());
+}
+
+/// A backlog was worked off between its promotion and its death.
+#[test]
+fn a_former_primary_may_return_with_the_keys_that_it_had_before_its_promotion_and_no_more() {
+    let is_ours = |keys_before| {
+        let as_replica = InstanceInfo {
+            keys: keys_before,
+            ..healthy_info("b", Role::Replica)
+        };
+        let promoted = lineage("promoted", Some("data"));
+        let as_primary = InstanceInfo {
+            lineage: promoted.clone(),
+            ..healthy_info("b", Role::Primary)
+        };
+        let found = Found::new(LoadedKeys::Snapshot(50_000)).replaced(15_000).with(|found| {
+            (found.info.keys, found.member.lineage) = (50_000, promoted);
+            found.earlier = vec![as_replica, as_primary];
+        });
+        found.is_ours()
+    };
+    assert!(is_ours(50_000));
+    assert!(!is_ours(10));
+}
+
+/// It has restarted with a `replicaof` that names the address of a former primary.
+#[test]
+fn a_replica_that_has_copied_an_unrelated_server_does_not_vouch_for_it() {
+    let is_ours = |source| {
+        let found = Found::new(LoadedKeys::Snapshot(10)).with(|found| {
+            let (lineage, primary) = (found.info.lineage.clone(), Some(source));
+            found.replica = Some(InstanceInfo {
+                lineage,
+                primary,
+                ..healthy_info("c", Role::Replica)
+            });
+        });
+        found.is_ours()
+    };
+    assert!(!is_ours(MEMBER));
+    assert!(is_ours(PRIMARY), "it got that history from the group");
 }
