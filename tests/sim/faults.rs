@@ -179,6 +179,8 @@ pub(crate) const WORKLOAD_KINDS: &[(Fault, &str)] = &[
     (Fault::Restore, "fault: restore"),
 ];
 
+pub(crate) const FALSE_ALARM_KINDS: &[(Fault, &str)] = &[(Fault::PrimaryHang, "fault: primary hang")];
+
 /// What should be reached besides.
 pub(crate) fn moments() -> impl Iterator<Item = &'static str> {
     traps::names()
@@ -190,10 +192,9 @@ impl Simulation {
     pub(crate) fn plan_faults(&mut self) {
         let core = &mut self.core;
         let (from, until) = (core.settings.calm_ms, core.settings.calm_ms + core.settings.chaos_ms);
-        let kinds = core.settings.workloads.map_or(KINDS, |_| WORKLOAD_KINDS);
         for _ in 0..core.settings.faults {
             let at = START + core.chance.within(from, until);
-            let (fault, name) = core.chance.pick(kinds).clone();
+            let (fault, name) = core.chance.pick(core.settings.fault_kinds).clone();
             // Marked when drawn: each of them acts.
             core.coverage.mark(name);
             core.push(at, Event::Fault(fault));

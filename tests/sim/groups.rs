@@ -12,6 +12,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     regression_seeds: &[
+        1_107,
         2_298,
         2_338,
         3_061,
@@ -64,7 +65,6 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     rare_goals: &[
         "abort: candidate stayed a replica",
         "abort: timeout",
-        "automatic switches are braked",
         "members: held",
         "moment: leadership handed over, and its receiver cut off",
         "nothing automatic while it is off",
@@ -78,7 +78,13 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         "unfit: unseen",
     ],
     long_sweep: 20_000,
-    run: |seed, story| run(Simulation::new(seed, Settings::draw, story)),
+    run: |seed, story| {
+        let draw = match seed % 100 {
+            7 => Settings::draw_for_false_alarms,
+            _ => Settings::draw,
+        };
+        run(Simulation::new(seed, draw, story))
+    },
 };
 
 pub(crate) fn run(mut world: Simulation) -> Run {

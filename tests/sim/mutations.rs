@@ -104,6 +104,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::EventBeforeCommit
             | Mutation::OrderAfterLease
             | Mutation::CarelessRepair
+            | Mutation::BrakeOfLeader
             | Mutation::OldSnapshotStays
             | Mutation::NoCoolDown
             | Mutation::OffsetIgnored,
@@ -113,7 +114,6 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             Mutation::VotesForEver
             | Mutation::SyncedForEver
             | Mutation::UnpausedOffsets
-            | Mutation::BrakeOfLeader
             | Mutation::JoinsWithAnyCopy
             | Mutation::ProxiesLeftBehind,
         ) => Some(20_000),

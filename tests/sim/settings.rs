@@ -3,6 +3,7 @@
 use cfgserver_failover::detection::Probing;
 use cfgserver_test_support::chance::Chance;
 
+use crate::faults::{FALSE_ALARM_KINDS, Fault, KINDS, WORKLOAD_KINDS};
 use crate::redis::Workload;
 
 /// A split takes about so long when nothing goes wrong.
@@ -47,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) calm_ms: u64,
     pub(crate) chaos_ms: u64,
     pub(crate) faults: u64,
+    /// The kinds that they are drawn from.
+    pub(crate) fault_kinds: &'static [(Fault, &'static str)],
     /// Operators change things, this often.
     pub(crate) operator_every_ms: u64,
     pub(crate) subscribers: u64,
@@ -139,6 +142,7 @@ impl Settings {
             calm_ms: 1_200,
             chaos_ms: chaos_ms(chance, slowest_ms),
             faults: chance.within(1, 7),
+            fault_kinds: KINDS,
             operator_every_ms: *chance.pick(&[0, 0, 3_000, 1_000]),
             subscribers: chance.within(1, 3),
             proxies: *chance.pick(&[0, 1, 1, 2]),
@@ -149,6 +153,17 @@ impl Settings {
             settings.chaos_ms = settings.chaos_ms.max(SPLIT_MS);
         }
         settings
+    }
+
+    /// Primaries hang again and again. Among all kinds of faults, three false alarms in a row are too rare.
+    pub(crate) fn draw_for_false_alarms(chance: &mut Chance) -> Self {
+        Self {
+            chaos_ms: 90_000,
+            faults: 12,
+            fault_kinds: FALSE_ALARM_KINDS,
+            operator_every_ms: 0,
+            ..Self::draw(chance)
+        }
     }
 
     /// Three nodes in a good network, without operators, regions or proxies: only instances and leaders fail.
@@ -189,6 +204,7 @@ impl Settings {
             calm_ms: 3_000,
             chaos_ms: chance.within(2_000, 25_000),
             faults: chance.within(1, 4),
+            fault_kinds: WORKLOAD_KINDS,
             operator_every_ms: 0,
             subscribers: 0,
             proxies: 0,

@@ -12,6 +12,8 @@ const RETRY_MS: u64 = 1_000;
 const REPL_TIMEOUT_MS: u64 = 10_000;
 /// The size of a new key in the stream.
 const KEY_BYTES: u64 = 30;
+/// The shortest write in a replication stream: `DEL` with a key of one byte.
+const WRITE_BYTES_MIN: u64 = 20;
 /// What is remembered of a primary's writes.
 const WRITTEN_MAX: usize = 256;
 
@@ -72,7 +74,7 @@ impl Fleet {
         let before = self.content_at((server.lineage, offset));
         let keys = change(before.keys.aged(now - before.at));
         let added = keys.count().saturating_sub(before.keys.count());
-        let offset = offset + bytes + added.saturating_sub(1) * KEY_BYTES;
+        let offset = offset + bytes.max(WRITE_BYTES_MIN) + added.saturating_sub(1) * KEY_BYTES;
         self.ledger
             .acknowledge(server.lineage, Content { offset, at: now, keys });
         let server = &mut self.servers[who];

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, Role, Verdict};
 use cfgserver_state::Command;
 
@@ -139,7 +140,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         return;
     }
     let settled = builder.state.alarm_at.map(|at| at.plus(ALARM_MS));
-    if let Some(settled) = settled.filter(|at| *at > builder.now) {
+    if let Some(settled) = settled.filter(|at| *at > builder.now && !defects::is_on(Mutation::CarelessRepair)) {
         builder.wake_by(settled);
     } else {
         let mut free_slots = free_slots(builder);

@@ -42,6 +42,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
         Some(UnmanagedReason::FailoverOff(_)) => return maintenance::plan(builder),
         None => {}
     }
+    if defects::is_on(Mutation::CarelessRepair) {
+        repair::plan(builder);
+    }
     if returned_primary::plan(builder) {
         return;
     }
