@@ -45,6 +45,14 @@ impl LostWrites {
     pub fn has_same_origin(&self, other: &Self) -> bool {
         (self.instance, self.switch, &self.run_id) == (other.instance, other.switch, &other.run_id)
     }
+
+    /// Whether a later report adds nothing to this one, or would put its saved file out of reach.
+    pub fn covers(&self, later: &Self) -> bool {
+        let has_count = self.kept.is_some() && matches!(later.loss, WriteLoss::Unknown { .. });
+        let has_file = has_count || self.saved.is_some() && later.saved.is_none();
+        self.has_same_origin(later) && self.loss == later.loss
+            || has_file && (self.instance, self.switch) == (later.instance, later.switch)
+    }
 }
 
 /// A file of lost writes on a cfgserver node.

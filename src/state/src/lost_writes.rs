@@ -2,25 +2,14 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{EventKind, GroupId, LostWrites, WriteLoss};
+use cfgserver_model::{EventKind, GroupId, LostWrites};
 
 use crate::Rejection;
 use crate::apply::{ApplyContext, replica_of};
 
 pub(super) fn lose(change: &mut ApplyContext<'_>, id: GroupId, lost: &LostWrites) -> Result<(), Rejection> {
     let group = change.state.group(id).ok_or(Rejection::NoSuchGroup)?;
-    let is_known = |known: &Arc<LostWrites>| known.has_same_origin(lost) && known.loss == lost.loss;
-    // What was saved stays within reach.
-    let has_file = |known: &Arc<LostWrites>| {
-        let is_same = known.switch == lost.switch && known.instance == lost.instance;
-        let has_count = known.kept.is_some() && matches!(lost.loss, WriteLoss::Unknown { .. });
-        is_same && (has_count || known.saved.is_some() && lost.saved.is_none())
-    };
-    if group
-        .lost
-        .as_ref()
-        .is_some_and(|known| is_known(known) || has_file(known))
-    {
+    if group.lost.as_ref().is_some_and(|known| known.covers(lost)) {
         // The order to follow is repeated until it succeeds, and reads the same each time.
         return Ok(());
     }

@@ -273,7 +273,8 @@ impl PendingResync<'_> {
         // With slow disks, the report of the previous attempt is committed by now.
         let state = context.state();
         let known = state.group(self.group.id).and_then(|group| group.lost.as_ref());
-        let is_known = known.is_some_and(|known| known.has_same_origin(&lost) && known.loss.is_possible());
+        let is_known =
+            known.is_some_and(|known| known.covers(&lost) || known.has_same_origin(&lost) && known.loss.is_possible());
         match matches!(committed, Some(Ok(_))) || is_known || !lost.loss.is_possible() {
             true => Ok(()),
             false => Err(OrderError::LossUnreported),

@@ -39,8 +39,8 @@ const SUCCESSOR_PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that responded within this time is preferred as a successor.
 const RECENT_ACK: Duration = Duration::from_secs(1);
 /// Interval for polling Raft's metrics while waiting for a condition.
-const RETRY_DELAY: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The current membership of a node that is being added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! elected with that same epoch. Redis settles the tie by node id, so the dead node may return as the primary and overwrite its successor
 //! with old data, or none. It also outranks the source, which still serves the migrated slots. Both therefore get a higher epoch.
 
-use cfgserver_model::{ClusterNodeReport, ClusterWork};
+use cfgserver_model::{ClusterNodeReport, ClusterWork, ShardNumber};
 use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
 
 use super::primary_for;
@@ -30,6 +30,14 @@ pub(super) fn update(input: &ClusterInput<'_>, work: &mut ClusterWork) {
         let primary = picture.primary(*shard);
         primary.is_some_and(|(_, primary)| !primary.report().is_some_and(has_passed))
     });
+    // The node with the highest epoch takes no new one. Only the successor is left if the source has no slots.
+    let is_highest = |shard: &ShardNumber| {
+        let report = picture.primary(*shard).and_then(|(_, primary)| primary.report());
+        report.is_some_and(|report| report.view.own.epoch == input.epoch())
+    };
+    if work.contested_epochs.keys().all(is_highest) {
+        work.contested_epochs.clear();
+    }
 }
 
 /// Raises one contested epoch. A primary with a new epoch wins every dispute, so all must agree on the slots, and no slot may change hands
@@ -40,7 +48,6 @@ pub(crate) fn raise_epoch(input: &ClusterInput<'_>) -> ClusterDecision {
         let (_, primary) = picture.primary(*shard)?;
         Some((primary.address, primary.report()?))
     });
-    // The node with the highest epoch takes no new one.
     let Some((address, report)) = primaries.find(|(_, report)| report.view.own.epoch < input.epoch()) else {
         return ClusterDecision::Idle;
     };
