@@ -222,6 +222,25 @@ impl World {
         self.slots.is_unsure |= before.keys != own.keys || is_open;
         self.coverage
             .add("promoted: with open slots", u64::from(!before.marks.is_empty()));
+        if self.setup.is_valkey {
+            self.inherit_marks(at, former.id, before.marks.clone());
+        }
+    }
+
+    /// Valkey replicates the marks of open slots, and other nodes point theirs at the successor.
+    fn inherit_marks(&mut self, at: Index, former: Id, marks: BTreeMap<u16, Mark>) {
+        let successor = self.servers[at].id;
+        self.servers[at].slots.marks = marks;
+        for mark in self
+            .servers
+            .iter_mut()
+            .flat_map(|server| server.slots.marks.values_mut())
+        {
+            let (Mark::Migrating(other) | Mark::Importing(other)) = mark;
+            if *other == former {
+                *other = successor;
+            }
+        }
     }
 
     fn take_slot(&mut self, at: Index, slot: u16) {

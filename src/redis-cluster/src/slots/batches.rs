@@ -27,6 +27,8 @@ const RESERVE_BYTES: u64 = 256 << 10;
 /// Valkey migrates atomically as the user of its replicas, and only reports a lost connection if that user may not write.
 const ATOMIC_ADVICE: &str = "If the nodes replicate as a dedicated user (masteruser), that user needs permission to write all keys. \
                              Or migrate key by key: reshard --key-by-key, or migrate-key-by-key in the fleet file";
+/// Time between two snapshots while a node is silent.
+const SLOW_POLL_MS: DurationMs = 1_000;
 /// How long slots that another program opened are left to it.
 const OPEN_MS: DurationMs = 2_000;
 
@@ -177,14 +179,16 @@ fn hold_writes(
     from: Option<&ObservedClusterNode>,
 ) -> Option<ClusterDecision> {
     let shard = from.filter(|from| !from.is_up())?.shard?;
-    let (dead, _) = input.snapshot.primary(shard)?;
+    let (dead, source) = input.snapshot.primary(shard)?;
+    let may_be_replaced = is_election_near(input.snapshot, source);
     let orders = input.snapshot.replicas(shard).filter_map(|(_, node)| {
         let answers = node.report()?;
         // A pause also holds back what a living primary sends.
         let is_cut_off = !answers.instance_info.primary_link_up || answers.view.line(dead)?.failing != FailureFlag::No;
         let release = &answers.instance_info.release;
         let needs_it = release.supports_write_pause() && !release.replicates_open_slots();
-        (is_cut_off && needs_it).then(|| ClusterOrder::new(node.address, answers, OrderKind::HoldWrites))
+        ((is_cut_off || may_be_replaced) && needs_it)
+            .then(|| ClusterOrder::new(node.address, answers, OrderKind::HoldWrites))
     });
     let orders: Vec<ClusterOrder> = orders.collect();
     let batch = SlotBatch {
@@ -193,6 +197,15 @@ fn hold_writes(
     };
     let is_wanted = !orders.is_empty() && !defects::is_on(Mutation::SuccessorTakesWrites);
     is_wanted.then(|| ClusterDecision::record_and_order(input.work_with(|slots| slots.batch = Some(batch)), orders))
+}
+
+/// Whether the peers of a primary flag it about now, if its host has died. The election can then be over before the next snapshot.
+fn is_election_near(picture: &RedisClusterSnapshot, primary: &ObservedClusterNode) -> bool {
+    // They count from their first unanswered ping, which comes within half a timeout.
+    let timeout_ms = picture.node_timeout_ms;
+    let flagged_ms = timeout_ms.saturating_sub(SLOW_POLL_MS)..timeout_ms + timeout_ms / 2 + SLOW_POLL_MS;
+    let last = primary.last.as_ref();
+    last.is_some_and(|last| flagged_ms.contains(&picture.at.since(last.at)))
 }
 
 /// Records a failed attempt to move keys. After `TRIES_MAX` attempts the batch is rolled back; if

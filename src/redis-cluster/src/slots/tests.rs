@@ -362,6 +362,8 @@ const STEPS: &[ClusterTestCase] = &[
     ("but not while nodes have different ones", |b| { replace_target(b); b.answers(3).info.current_epoch -= 1 }, "keys"),
     ("nor during an atomic migration", |b| { replace_target(b); b.answers(3).is_migrating = true }, "keys"),
     ("only the leader misses it", |b| { work(b, 2); b.cut(1) }, "wait: h1:7001, .."),
+    ("its peers may flag it any moment", |b| { work(b, 2); b.cut(1); b.advance(1_500) }, "record; 4 CLIENT PAUSE 3000 WRITE"),
+    ("they would have by now", |b| { work(b, 2); b.cut(1); b.advance(4_500) }, "wait: h1:7001, .."),
     ("it has not heard of its successor", |b| { work(b, 2); let own = b.answers(1).view.own.clone(); b.promote(4, 1); b.poll(); b.answers(1).view.own = own }, "wait: h1:7001 does not know yet that it was replaced as primary"),
     ("cancelled between two batches", |b| { work(b, 1); cancel(b) }, "record: the resharding by memory was cancelled"),
     ("cancelled with open slots", |b| { work(b, 2); cancel(b) }, "keys"),

@@ -254,7 +254,9 @@ impl SlotRun<'_> {
             .chain(secrets);
         request.extend(rest.map(|word| Bytes::copy_from_slice(word.as_bytes())));
         request.extend(command_with_args("KEYS", keys));
-        let limit = Duration::from_millis(4 * timeout_ms);
+        // Less than the node timeout: if the source has died, its replicas must be paused before they elect one of them. A slow
+        // `MIGRATE` goes on without this wait.
+        let limit = Duration::from_millis(timeout_ms + timeout_ms / 2);
         self.order_in((from, database), vec![request], limit).await
     }
 
