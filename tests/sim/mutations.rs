@@ -122,17 +122,12 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             Kind::Fast,
             Mutation::EmptyNodeFounds
             | Mutation::OlderCopyServes
-            | Mutation::VotesAtOnce
             | Mutation::LateVoteDropped
             | Mutation::AcknowledgedUnsynced,
         ) => None,
-        (
-            Kind::Full,
-            Mutation::OlderCopyServes
-            | Mutation::VotesAtOnce
-            | Mutation::LateVoteDropped
-            | Mutation::AcknowledgedUnsynced,
-        ) => Some(100),
+        (Kind::Full, Mutation::OlderCopyServes | Mutation::LateVoteDropped | Mutation::AcknowledgedUnsynced) => {
+            Some(100)
+        }
         (Kind::Full, Mutation::EventBeforeCommit) => Some(50),
         (Kind::Full, Mutation::EmptyNodeFounds) => Some(500),
         (Kind::Full, _) => None,

@@ -51,8 +51,6 @@ listed_enum! {
         /// A node started from an outdated copy of its data directory does not check it against
         /// what its peers remember.
         OlderCopyServes,
-        /// A node that was restarted votes at once, although a leader may rely on what it promised before.
-        VotesAtOnce,
         /// A new term begins although a vote for this node is still on its way to a slow disk.
         LateVoteDropped,
         /// Log entries are acknowledged before they are on the disk.

@@ -68,9 +68,10 @@ impl Invariant for Brake {
         if is_taken_over || nodes(scene).any(|node| node.skewed) {
             return Ok(());
         }
-        // The process that was replaced runs on, and had followed for a while before the present primary was lost.
+        // The process that was replaced runs on as a member, and had followed for a while before the present primary was lost.
         let is_false_alarm = |switch: &&Switch| {
-            let former = scene.server_at(switch.from).filter(|server| server.running);
+            let former = scene.server_at(switch.from);
+            let former = former.filter(|server| server.running && group.members.contains_key(&switch.from));
             let is_back = self
                 .followed_at
                 .get(&switch.from)

@@ -5,7 +5,8 @@
 //! enforce the following rules, so this module does:
 //!
 //! - A restarted node has forgotten which leader it followed. It neither votes nor campaigns until
-//!   one lease has passed.
+//!   one lease has passed. openraft does that too, but does not know that the lease may have been
+//!   longer before the restart.
 //! - A voter may need seconds to persist its vote on a slow disk. While such a vote is pending, the
 //!   candidate starts no new term, which would void it.
 //! - While a node persists its own vote, openraft handles no leader messages. If that was slow, the
@@ -81,8 +82,6 @@ pub(super) fn restart_vote_delay(before: RoundTrip, now: RoundTrip) -> Duration 
 impl Elections {
     /// Creates the election state of node `me`, which must not vote before `promised_until`.
     pub(super) fn new(me: NodeId, promised_until: Instant) -> Self {
-        let forgets = defects::is_on(Mutation::VotesAtOnce);
-        let promised_until = if forgets { Instant::default() } else { promised_until };
         Self {
             me,
             promised_until,
