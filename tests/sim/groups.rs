@@ -12,7 +12,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     regression_seeds: &[
-        1_107,
+        507,
         2_298,
         2_338,
         3_061,
