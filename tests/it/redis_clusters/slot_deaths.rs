@@ -48,6 +48,12 @@ fn a_target_that_dies_with_an_unannounced_epoch_returns_as_a_replica() {
     let (mut shards, _) = two_large_slots(&lab, std::path::Path::new("redis-server"), &[]);
     // A node with the highest epoch takes no new one.
     shards.servers[0].call(&["CLUSTER", "BUMPEPOCH"]);
+    let current = format!("cluster_current_epoch:{}\r", shards.servers[0].epoch());
+    wait_until("all nodes know the source's epoch", FAILOVER, || {
+        shards
+            .running()
+            .all(|server| server.says(&["CLUSTER", "INFO"], &current))
+    });
     let node = watcher(&lab, &shards, "");
     expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
     let target = wait_for_keys(&shards);
