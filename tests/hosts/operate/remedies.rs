@@ -93,9 +93,6 @@ fn take_back_forgotten(fleet: &mut Fleet, complaint: &str) {
 /// that cures, because a newer release leads by its data, or is to lead. The status names the ones that run. One that had begun to copy
 /// the newer release cannot load its snapshot, and does not start any more. Spreads the primaries if the status asks for it.
 fn look_after(fleet: &mut Fleet, complaint: &str) {
-    if complaint.contains("cfgserver balance") {
-        fleet.command(&["balance", "--yes"]);
-    }
     if complaint.contains("--fill") {
         fleet.command(&["joined", joined::NAME, "--fill", joined::POOLS[1], "--yes"]);
     }
@@ -115,6 +112,9 @@ fn look_after(fleet: &mut Fleet, complaint: &str) {
         }
     }
     let complaint = &with_details(fleet, complaint);
+    if complaint.contains("cfgserver balance") {
+        fleet.command(&["balance", "--yes"]);
+    }
     for group in &mut fleet.groups {
         let newest = group.members.iter().map(|member| member.release).max();
         for member in &mut group.members {
