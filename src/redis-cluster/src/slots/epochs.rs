@@ -4,7 +4,7 @@
 //! elected with that same epoch. Redis settles the tie by node id, so the dead node may return as the primary and overwrite its successor
 //! with old data, or none. It also outranks the source, which still serves the migrated slots. Both therefore get a higher epoch.
 
-use cfgserver_model::{ClusterNodeReport, ClusterWork, ShardNumber};
+use cfgserver_model::{Address, ClusterNodeReport, ClusterWork, ShardNumber};
 use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
 
 use super::primary_for;
@@ -25,29 +25,27 @@ pub(super) fn update(input: &ClusterInput<'_>, work: &mut ClusterWork) {
         work.contested_epochs.extend([(route.from, epoch), (shard, epoch)]);
         route.to.clone_from(id);
     }
-    work.contested_epochs.retain(|shard, epoch| {
-        let has_passed = |report: &ClusterNodeReport| report.view.own.epoch > *epoch;
-        let primary = picture.primary(*shard);
-        primary.is_some_and(|(_, primary)| !primary.report().is_some_and(has_passed))
+    let epoch_of = |shard| primary_report(input, shard).map(|(_, report)| report.view.own.epoch);
+    work.contested_epochs.retain(|shard, contested| {
+        picture.primary(*shard).is_some() && epoch_of(*shard).is_none_or(|epoch| epoch <= *contested)
     });
     // The node with the highest epoch takes no new one. Only the successor is left if the source has no slots.
-    let is_highest = |shard: &ShardNumber| {
-        let report = picture.primary(*shard).and_then(|(_, primary)| primary.report());
-        report.is_some_and(|report| report.view.own.epoch == input.epoch())
-    };
+    let is_highest = |shard: &ShardNumber| epoch_of(*shard) == Some(input.epoch());
     if work.contested_epochs.keys().all(is_highest) {
         work.contested_epochs.clear();
     }
+}
+
+fn primary_report<'a>(input: &ClusterInput<'a>, shard: ShardNumber) -> Option<(Address, &'a ClusterNodeReport)> {
+    let (_, primary) = input.snapshot.primary(shard)?;
+    Some((primary.address, primary.report()?))
 }
 
 /// Raises one contested epoch. A primary with a new epoch wins every dispute, so all must agree on the slots, and no slot may change hands
 /// meanwhile.
 pub(crate) fn raise_epoch(input: &ClusterInput<'_>) -> ClusterDecision {
     let (picture, contested) = (input.snapshot, &input.cluster.work.contested_epochs);
-    let mut primaries = contested.keys().filter_map(|shard| {
-        let (_, primary) = picture.primary(*shard)?;
-        Some((primary.address, primary.report()?))
-    });
+    let mut primaries = contested.keys().filter_map(|shard| primary_report(input, *shard));
     let Some((address, report)) = primaries.find(|(_, report)| report.view.own.epoch < input.epoch()) else {
         return ClusterDecision::Idle;
     };
