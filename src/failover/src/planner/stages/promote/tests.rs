@@ -278,7 +278,9 @@ fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
         "data of another group"
     );
     let complete = |command: &Command| matches!(command, Command::CompletePromotion { .. });
-    assert!(complete(&proposed(0, "new", Some("data"))), "its keys were deleted");
+    assert!(complete(&proposed(0, "data", None)), "its keys were deleted");
+    assert!(complete(&proposed(1, "data", None)));
+    assert!(complete(&proposed(0, "new", Some("data"))));
     assert!(complete(&proposed(1, "new", Some("data"))));
     assert!(complete(&proposed(1, "new", None)), "it shows no origin");
 }
