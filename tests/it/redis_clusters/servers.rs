@@ -94,6 +94,14 @@ impl Server {
         own_epoch(&fs::read_to_string(self.folder.join("nodes.conf")).unwrap())
     }
 
+    /// Restarts it with an edited `nodes.conf`.
+    pub(super) fn restart_with_view(&mut self, edit: impl FnOnce(&str) -> String) {
+        self.kill();
+        let path = self.folder.join("nodes.conf");
+        fs::write(&path, edit(&fs::read_to_string(&path).unwrap())).unwrap();
+        self.restart();
+    }
+
     /// Its config epoch.
     pub(super) fn epoch(&self) -> usize {
         own_epoch(self.call(&["CLUSTER", "NODES"]).text())

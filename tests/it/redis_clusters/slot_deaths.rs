@@ -5,6 +5,7 @@ use std::time::Duration;
 use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, number_from_environment, wait_until};
 
 use super::resharding::{LISTS, RESHARD, assert_close, two_large_slots, wait_for_keys};
+use super::servers::Server;
 use super::{NAME, Shards, Writers, expect, manage, run, status, wait_well, watcher, with_each_release};
 
 #[track_caller]
@@ -68,6 +69,47 @@ fn a_target_that_dies_with_an_unannounced_epoch_returns_as_a_replica() {
         shards.servers[target].copies(&shards.servers[target + 1])
     });
     assert_eq!(shards.keys(), keys);
+}
+
+/// Before Redis 7.2, gossip never corrects that replica, and its promotion deletes the slot's keys.
+#[test]
+fn a_replica_that_missed_a_migration_does_not_take_the_slot_back() {
+    const KEY_OF_SLOT_0: &str = "06S";
+    let Some(lab) = Lab::open() else { return };
+    let mut shards = Shards::start(&lab, std::path::Path::new("redis-server"), Shards::THREE, &[]);
+    let [source, replica, target, ..] = &mut shards.servers[..] else {
+        unreachable!()
+    };
+    target.call(&["CLUSTER", "SETSLOT", "0", "IMPORTING", &source.id()]);
+    target.call(&["CLUSTER", "SETSLOT", "0", "NODE", &target.id()]);
+    target.call(&["SET", KEY_OF_SLOT_0, "kept"]);
+    wait_until("the source gives up the slot", FAILOVER, || {
+        source.own_slots().starts_with("1-")
+    });
+    source.call(&["CLUSTER", "BUMPEPOCH"]);
+    let (outranks, migrated) = (format!("{} connected 1-", source.epoch()), " connected 0 ");
+    let knows = |replica: &Server, text| replica.says(&["CLUSTER", "NODES"], text);
+    wait_until("the replica knows both", FAILOVER, || {
+        knows(replica, &outranks) && knows(replica, migrated)
+    });
+    replica.call(&["CLUSTER", "SAVECONFIG"]);
+    // The view of a replica that hears of the source's new epoch before it hears from the target.
+    replica.restart_with_view(|view| {
+        view.replace("connected 1-", "connected 0-")
+            .replace("connected 0 ", "connected ")
+    });
+
+    let _node = watcher(&lab, &shards, "");
+    let [source, replica, target, ..] = &mut shards.servers[..] else {
+        unreachable!()
+    };
+    wait_until("the replica knows the slot's owner", FAILOVER, || {
+        knows(replica, migrated) && replica.copies(source)
+    });
+    source.kill();
+    wait_until("it is promoted", FAILOVER, || replica.is_primary());
+    assert!(replica.own_slots().starts_with("1-"), "{}", replica.own_slots());
+    assert_eq!(target.call(&["GET", KEY_OF_SLOT_0]).text(), "kept");
 }
 
 /// Each round makes one shard fuller, reshards, and kills another process after another time.

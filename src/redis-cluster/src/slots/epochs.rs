@@ -1,8 +1,11 @@
-//! Keeps a dead migration target from winning its slots back when it returns.
+//! Raises the config epoch of a primary that could otherwise lose slots, and their keys, to an outdated claim.
 //!
 //! A target takes slots under a new config epoch, which it saves before it tells any other node. If it dies in between, its replica is
 //! elected with that same epoch. Redis settles the tie by node id, so the dead node may return as the primary and overwrite its successor
 //! with old data, or none. It also outranks the source, which still serves the migrated slots. Both therefore get a higher epoch.
+//!
+//! Before Redis 7.2, a replica that was down during a migration never learns of it if the source has the higher epoch by then. A replica
+//! of the source would take the slots back with its promotion. So their owner gets a higher epoch too.
 
 use cfgserver_model::{Address, ClusterNodeReport, ClusterWork, ShardNumber};
 use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
@@ -41,11 +44,31 @@ fn primary_report<'a>(input: &ClusterInput<'a>, shard: ShardNumber) -> Option<(A
     Some((primary.address, primary.report()?))
 }
 
-/// Raises one contested epoch. A primary with a new epoch wins every dispute, so all must agree on the slots, and no slot may change hands
+/// Returns the shards whose slots some node attributes to another one that outranks their primary.
+fn outranked_shards<'a>(input: &ClusterInput<'a>) -> impl Iterator<Item = ShardNumber> + 'a {
+    let picture = input.snapshot;
+    let reports = picture
+        .disagreeing
+        .iter()
+        .filter_map(|id| picture.nodes.get(id)?.report());
+    let lines = reports.flat_map(|report| &report.view.others);
+    picture.primaries().filter_map(move |(shard, id, primary)| {
+        let own = &primary.report()?.view.own;
+        let mut rivals = lines
+            .clone()
+            .filter(|(other, line)| *other != id && line.epoch >= own.epoch);
+        rivals
+            .any(|(_, line)| !line.slots.intersection(&own.slots).is_empty())
+            .then_some(shard)
+    })
+}
+
+/// Raises one epoch. A primary with a new epoch wins every dispute, so all must agree on the slots, and no slot may change hands
 /// meanwhile.
 pub(crate) fn raise_epoch(input: &ClusterInput<'_>) -> ClusterDecision {
     let (picture, contested) = (input.snapshot, &input.cluster.work.contested_epochs);
-    let mut primaries = contested.keys().filter_map(|shard| primary_report(input, *shard));
+    let shards = contested.keys().copied().chain(outranked_shards(input));
+    let mut primaries = shards.filter_map(|shard| primary_report(input, shard));
     let Some((address, report)) = primaries.find(|(_, report)| report.view.own.epoch < input.epoch()) else {
         return ClusterDecision::Idle;
     };

@@ -333,6 +333,15 @@ fn bump(bench: &mut MockCluster, node: u8) {
     step(bench);
 }
 
+/// Replica 5 believes that its primary, whose epoch is 2, still has a slot of `owner`.
+fn miss_migration(bench: &mut MockCluster, owner: u8) {
+    let slot = bench.answers(owner).view.own.slots.lowest(1);
+    let line = bench.peer_line(5, owner);
+    line.slots = line.slots.without(&slot);
+    let line = bench.peer_line(5, 2);
+    line.slots = Slots::union([&line.slots, &slot]);
+}
+
 fn fail_thrice(bench: &mut MockCluster) {
     importing(bench, true);
     bench.answers(2).migrations[0].is_running = false;
@@ -361,6 +370,8 @@ const STEPS: &[ClusterTestCase] = &[
     ("epochs are raised after a cancel too", |b| { replace_target(b); cancel(b) }, "record; 1 CLUSTER BUMPEPOCH"),
     ("but not while nodes have different ones", |b| { replace_target(b); b.answers(3).info.current_epoch -= 1 }, "keys"),
     ("nor during an atomic migration", |b| { replace_target(b); b.answers(3).is_migrating = true }, "keys"),
+    ("a replica has missed a migration", |b| miss_migration(b, 1), "1 CLUSTER BUMPEPOCH"),
+    ("it will believe an owner with a higher epoch", |b| { work(b, 2); miss_migration(b, 3) }, "keys"),
     ("only the leader misses it", |b| { work(b, 2); b.cut(1) }, "wait: h1:7001, .."),
     ("its peers may flag it any moment", |b| { work(b, 2); b.cut(1); b.advance(1_500) }, "record; 4 CLIENT PAUSE 3000 WRITE"),
     ("they would have by now", |b| { work(b, 2); b.cut(1); b.advance(4_500) }, "wait: h1:7001, .."),
