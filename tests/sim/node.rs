@@ -105,7 +105,6 @@ pub(crate) struct Node {
     /// What is in its data directory of them, and since when.
     saved_proxies: (Vec<ObservedProxy>, u64),
     sends_proxies: bool,
-    proxies_sent_to: Option<NodeId>,
     proxies_asked_at: u64,
     pub(crate) status: NodeStatus,
     /// When it last thought that an instance is down: the truth, for invariants.
@@ -141,7 +140,6 @@ impl Node {
             known_proxies: KnownProxies::default(),
             saved_proxies: (Vec::new(), 0),
             sends_proxies: false,
-            proxies_sent_to: None,
             proxies_asked_at: 0,
             status: NodeStatus {
                 id,

@@ -56,14 +56,11 @@ impl Drop for ConnectedProxy {
 /// stops.
 pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node: NodeId, clock: Clock) {
     let mut leadership = handle.leadership();
-    let mut leader = None;
     let mut asked_at: Option<Instant> = None;
     loop {
         let present = *leadership.borrow_and_update();
-        if present.leader.is_some() && leader != present.leader {
-            // It knows nothing yet.
-            leader = present.leader;
-            lock(&board.known_proxies).mark_unsent();
+        if let Some(leader) = present.leader {
+            lock(&board.known_proxies).note_leader(leader, present.term);
         }
         let news = lock(&board.known_proxies).take_unsent(clock.now());
         let mut knows_ours = present.leader.is_some();

@@ -50,11 +50,8 @@ impl Node {
         if let Some(proxies) = self.known_proxies.take_unsaved(Instant(core.now)) {
             self.saved_proxies = (proxies, core.now);
         }
-        if self.proxies_sent_to != self.view.leader {
-            self.proxies_sent_to = self.view.leader;
-            self.known_proxies.mark_unsent();
-        }
         let Some(leader) = self.view.leader else { return };
+        self.known_proxies.note_leader(leader, self.view.term);
         let news = self.known_proxies.take_unsent(Instant(core.now));
         if !core.net.goes(self.id, leader) {
             if news.is_some() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{DurationMs, Instant};
+use cfgserver_model::{DurationMs, Instant, NodeId, Term};
 
 use crate::proxies::{AGENT_TIMEOUT_MS, COOLDOWN_MS_MAX, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyUpdate};
 
@@ -29,6 +29,8 @@ pub struct KnownProxies {
     /// Whether there are changes that the leader has not been sent.
     has_news: bool,
     sent_at: Option<Instant>,
+    /// The leader that gets the list, and its term.
+    leader: Option<(NodeId, Term)>,
     /// Whether there are changes that have not been saved to disk.
     is_unsaved: bool,
     saved_at: Instant,
@@ -186,7 +188,14 @@ impl KnownProxies {
         Some(own.into_iter().chain(others).collect())
     }
 
-    /// Schedules a resend, after a failed send or a leader change.
+    /// Schedules a resend if the leader is new. It starts each term without proxies, even if it led the one before.
+    pub fn note_leader(&mut self, leader: NodeId, term: Term) {
+        if self.leader.replace((leader, term)) != Some((leader, term)) {
+            self.mark_unsent();
+        }
+    }
+
+    /// Schedules a resend, after a failed send.
     pub fn mark_unsent(&mut self) {
         self.has_news |= self.sent_at.is_some();
     }

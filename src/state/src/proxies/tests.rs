@@ -281,9 +281,22 @@ const DIED: Instant = Instant(3_600_000);
 fn next_leader(term: u64, node: NodeId, known: &mut KnownProxies, now: Instant) -> ProxyRegistry {
     let mut registry = ProxyRegistry::default();
     registry.for_term(term, now);
-    known.mark_unsent();
+    known.note_leader(1, term);
     registry.merge(node, known.take_unsent(now).unwrap_or_default(), &State::default(), now);
     registry
+}
+
+#[test]
+fn a_leader_that_is_elected_again_learns_the_proxies_at_once() {
+    let mut known = KnownProxies::default();
+    known.report(report(1, ProxyState::Runs, 5), DIED);
+    let listed = |registry: ProxyRegistry| registry.list(None, &State::default(), DIED).len();
+    assert_eq!(
+        [1, 2].map(|term| listed(next_leader(term, 1, &mut known, DIED))),
+        [1, 1]
+    );
+    known.note_leader(1, 2);
+    assert_eq!(known.take_unsent(DIED), None);
 }
 
 #[test]
