@@ -7,6 +7,7 @@ use std::time::Duration;
 use cfgserver_leader::conversations::LostWritesQuery;
 use cfgserver_model::{LossCount, NodeId, NodeLostWritesFile};
 use cfgserver_redis::{DivergedWritesError, InstanceTarget, ResyncError, read_diverged_writes};
+use tokio::time::{Instant, timeout_at};
 
 use crate::LostWritesFolder;
 
@@ -17,8 +18,9 @@ pub(super) const READERS: usize = 8;
 pub(super) const READER_SLOT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for reading the lost writes, which bounds how long they delay an order.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for finishing the file after reading has ended.
-const SAVE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Time for finishing the file, in addition to what reading has left of [`READ_TIMEOUT`]. A busy disk
+/// needs more than this to sync.
+const SAVE_GRACE: Duration = Duration::from_millis(200);
 
 /// Counts a former primary's writes since the point of divergence, and saves them if a directory is
 /// configured.
@@ -44,7 +46,8 @@ pub(super) async fn read(
         primary,
         now,
     };
-    let count = match tokio::time::timeout(READ_TIMEOUT, read_diverged_writes(&leaver, parts)).await {
+    let deadline = Instant::now() + READ_TIMEOUT;
+    let count = match timeout_at(deadline, read_diverged_writes(&leaver, parts)).await {
         Ok(Ok(count)) => count,
         Ok(Err(error)) => return (Err(reason(&error)), None),
         Err(_) => return (Err("it could not be read within 3 seconds".to_owned()), None),
@@ -52,7 +55,7 @@ pub(super) async fn read(
     let Some(saving) = saving else {
         return (Ok(count), None);
     };
-    let saved = tokio::time::timeout(SAVE_TIMEOUT, saving.finish()).await;
+    let saved = timeout_at(deadline + SAVE_GRACE, saving.finish()).await;
     let saved = saved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let saved = saved.unwrap_or_else(|error| {
         tracing::warn!(target: "cfgserver::control", group = %group.name, address = %login.address, %error, "cannot save lost writes");
