@@ -244,11 +244,13 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
     if !is_recorded || rests || info.is_syncing_or_loading() || !is_well(builder, bridge) {
         return BridgeAttachment::Settled;
     }
-    // A bridge copies the primary, which may have lost its data. A replica on hold has passed this check.
+    // A bridge copies the primary, which may have lost its data, also since the replica was put on hold.
     let last = builder.state.orders.get(&address);
-    let is_held = last.is_some_and(|last| last.order == Order::Hold);
-    if !is_held && !may_sync_from_primary(builder, (&info, facts_at), Instant(0)) {
-        return BridgeAttachment::Settled;
+    if !may_sync_from_primary(builder, (&info, facts_at), Instant(0)) {
+        return match last.is_some_and(|last| last.order == Order::Hold) {
+            true => BridgeAttachment::InProgress,
+            false => BridgeAttachment::Settled,
+        };
     }
     if let Some(last) = last {
         let failed = matches!(last.answer, Some(Err(_)));
