@@ -103,8 +103,8 @@ fn objection(
         Err(why) if replica.info.keys == 0 || has_former_history(builder, replica) => {
             return Some((DataGrade::Empty, why));
         }
-        // It keeps its data until the copy has arrived, which takes a primary.
-        Err(Ineligible::Resyncing) if !builder.accepts_commands(builder.group.primary) && is_ours(builder, replica) => {
+        // It keeps its data until the copy has arrived, and no primary is sending one.
+        Err(Ineligible::Resyncing) if !has_primary(builder) && is_ours(builder, replica) => {
             Some((DataGrade::Recent, Ineligible::Resyncing))
         }
         Err(why) => return Some((DataGrade::Unproven, why)),
@@ -113,6 +113,10 @@ fn objection(
     // Of equally bad ones the last is reported. Stale data stays stale, however few keys it has.
     let badness = |(grade, _): &(DataGrade, Ineligible)| (*grade == DataGrade::Stale, *grade);
     [missing, age, copy].into_iter().flatten().max_by_key(badness)
+}
+
+fn has_primary(builder: &PlanBuilder<'_>) -> bool {
+    builder.accepts_commands(builder.group.primary) && builder.state.demoted.is_none()
 }
 
 /// Checks that the member has a whole copy of the group's data, of whatever age.

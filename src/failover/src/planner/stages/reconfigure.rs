@@ -16,6 +16,7 @@ use crate::planner::safety::identity::same_replid;
 use crate::planner::safety::returned_primary;
 use crate::planner::safety::sync_source::has_keys_alone;
 use crate::planner::sources::{DesiredSource, may_sync_from_new_primary, order_replicaof, recorded_process};
+use crate::planner::stages::no_failover::{DemotionStatus, demoted};
 use crate::planner::{Order, OrderFailure, record_members, same_process};
 
 /// Timeout for a replica to start replicating from the new primary after it got the order
@@ -334,18 +335,20 @@ fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Addr
     order_replicaof(builder, (address, &run_id), builder.group.primary, was_primary)
 }
 
-/// Ends the failover when all replicas are settled, the time is over, the new primary is down or lost its data, or no
-/// orders may be sent any more.
+/// Ends the failover when all replicas are settled, the time is over, the new primary is down, lost its data or is a
+/// replica again, or no orders may be sent any more.
 fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
     let deadline = builder
         .attempt()
         .entered_at
         .plus(builder.group.config.failover_timeout_ms);
+    let is_demoted = matches!(demoted(builder), DemotionStatus::Yes);
     let settled = |address: &Address, step: &ReconfStep| {
         matches!(step, ReconfStep::Done | ReconfStep::GivenUp) || unreachable(builder, *address)
     };
     let all_settled = steps.iter().all(|(address, step)| settled(address, step));
     let down_again = builder.input.outage_agreed()
+        || is_demoted
         || builder.state.emptied_at().is_some()
         || returned_primary::is_suspected(builder);
     let out_of_time = builder.now >= deadline || builder.group.config.mode == GroupMode::Observe;
