@@ -115,8 +115,12 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     if no_failover::waits_for_info(builder, since, deadline) {
         return true;
     }
+    // A new leader may know the primary's keys only from before its election.
+    let is_outdated = builder
+        .info(builder.group.primary)
+        .is_some_and(|(_, at)| at < builder.state.took_over_at);
     // The process may belong to another pod, and the primary be at a new address.
-    if builder.now < deadline && host_names::may_have_moved(builder, builder.group.primary) {
+    if builder.now < deadline && (is_outdated || host_names::may_have_moved(builder, builder.group.primary)) {
         builder.wake_by(deadline);
         return true;
     }
