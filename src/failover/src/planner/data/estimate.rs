@@ -69,7 +69,7 @@ pub(crate) fn is_far_fewer(keys: u64, than: u64) -> bool {
 
 /// Whether two offsets are too close for unrelated streams.
 pub(crate) fn is_near(offset: u64, to: u64) -> bool {
-    offset.abs_diff(to) <= to / NEGLIGIBLE_PART + FEW_KEYS * KEY_BYTES
+    offset.abs_diff(to) <= to / NEGLIGIBLE_PART + 1
 }
 
 /// Returns how many keys a replica may lack at its primary's offset.
@@ -120,11 +120,12 @@ pub(crate) fn is_far_more(keys: u64, lately: &[KeyCount]) -> bool {
     is_far_fewer(most.max(FEW_KEYS).saturating_add(unseen), keys)
 }
 
-/// Whether a process has loaded far more keys than a primary can have had, whose stream grew by `unseen` bytes between two counts.
-pub(crate) fn is_too_large_for_former_primary(info: &InstanceInfo, lately: &[KeyCount], unseen: u64) -> bool {
-    let keys = loaded_keys(info).saturating_sub(unseen / KEY_BYTES);
-    // Producers may have filled its queue since, which an append-only file does not show.
-    let may_be_filled = info.loaded == LoadedKeys::Unknown && may_swing(lately);
+/// Whether a process has loaded far more keys than a primary can have had. `unseen` is the most by which its stream grew between two
+/// counts, or `None` if nobody saw where that stream ended.
+pub(crate) fn is_too_large_for_former_primary(info: &InstanceInfo, lately: &[KeyCount], unseen: Option<u64>) -> bool {
+    let keys = loaded_keys(info).saturating_sub(unseen.unwrap_or_default() / KEY_BYTES);
+    // Producers may have filled its queue after the last count. From Redis 7 on, its snapshot would show the group's history.
+    let may_be_filled = unseen.is_none() || !matches!(info.loaded, LoadedKeys::Snapshot(_)) && may_swing(lately);
     is_far_more(if may_be_filled { keys / NEGLIGIBLE_PART } else { keys }, lately)
 }
 
@@ -184,10 +185,12 @@ mod tests {
     fn a_former_primary_may_have_a_full_queue_or_writes_from_after_the_last_count() {
         let is_too_large =
             |keys, lately, unseen| is_too_large_for_former_primary(&with_keys(keys), &counts(lately), unseen);
-        assert!(is_too_large(500, [100, 100, 100], 0));
-        assert!(!is_too_large(500, [100, 100, 100], 6_000));
-        assert!(!is_too_large(50_000, [100, 0, 20], 0));
-        assert!(is_too_large(500_000, [100, 0, 20], 0));
+        assert!(is_too_large(500, [100, 100, 100], Some(0)));
+        assert!(!is_too_large(500, [100, 100, 100], Some(6_000)));
+        assert!(!is_too_large(50_000, [100, 0, 20], Some(0)));
+        assert!(is_too_large(500_000, [100, 0, 20], Some(0)));
+        assert!(!is_too_large(500, [100, 100, 100], None));
+        assert!(is_too_large(50_000, [100, 100, 100], None));
     }
 
     #[test]

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::{
-    Address, Group, InstanceInfo, KeyCount, Lineage, LoadedKeys, Member, Quarantine, QuarantineKind,
+    Address, Fork, Group, InstanceInfo, KeyCount, Lineage, LoadedKeys, Member, Quarantine, QuarantineKind,
     ReplicationPosition, Role, Sighting, StaleReason, Switch, Timestamp, Verdict,
 };
 
@@ -148,9 +148,7 @@ impl<'a> Occupant<'a> {
             return false;
         }
         let replaced = self.group.switches_from(self.address).next_back();
-        // It may have followed a promoted replica that never went on record: offsets continue over switches.
-        let switched_at = replaced.and_then(|switch| Some(switch.fork.as_ref()?.first));
-        let continues = is_child || switched_at.is_some_and(|at| estimate::is_near(info.second_offset, at));
+        let continues = is_child || replaced.is_some_and(|switch| self.followed_promoted_replica(switch));
         // A snapshot without keys may be from before it joined the group: then all its keys are from clients.
         if parent.is_some() && !info.loaded_nothing() && !continues {
             return true;
@@ -174,6 +172,18 @@ impl<'a> Occupant<'a> {
             || !estimate::resembles(info, &self.key_counts(self.own_stream()))
     }
 
+    /// Whether the former primary's snapshot may be a copy of a replica that was promoted by hand, and has been demoted since.
+    fn followed_promoted_replica(self, switch: &Switch) -> bool {
+        let parent = self.info.fork_position();
+        let was_seen = |at: &ReplicationPosition| {
+            let mut copies = self.other_copies();
+            copies.any(|(_, seen, _)| !seen.offset_history.key_counts(&at.replid).is_empty())
+        };
+        // If nobody saw its stream, the offset is the only evidence: it continues over switches.
+        let is_near = |fork: &Fork| estimate::is_near(self.info.second_offset, fork.first);
+        parent.as_ref().is_some_and(was_seen) || switch.fork.as_ref().is_some_and(is_near)
+    }
+
     fn is_too_large_for_primary(self) -> bool {
         let keys = match self.started_after(self.lost_at()) {
             true => estimate::loaded_keys(self.info),
@@ -193,7 +203,9 @@ impl<'a> Occupant<'a> {
         let ends = samples.iter().map(|count| count.offset);
         let ends: BTreeSet<u64> = ends.chain(switch.fork.as_ref().map(|fork| fork.first)).collect();
         let gaps = ends.iter().zip(ends.iter().skip(1)).map(|(from, to)| to - from);
-        let unseen = gaps.max().unwrap_or_default();
+        // Its successor never replicated from it, or its record is that of a later process.
+        let is_end_unknown = |fork: &Fork| stream.is_none_or(|stream| stream.replid != fork.replid);
+        let unseen = (!switch.fork.as_ref().is_some_and(is_end_unknown)).then(|| gaps.max().unwrap_or_default());
         is_comparable && estimate::is_too_large_for_former_primary(self.info, &self.key_counts(stream), unseen)
     }
 
@@ -257,12 +269,14 @@ impl<'a> Occupant<'a> {
         })
     }
 
-    /// Whether this may be the primary that `switch` replaced, restarted soon after, and not a
-    /// replica since.
+    /// Whether this may be the primary that `switch` replaced, restarted soon after, and not
+    /// in sync since.
     fn was_just_replaced(self, switch: &Switch) -> bool {
-        // That mark goes once it has followed the new primary: its clients know that one by then.
-        let Some(StaleReason::Since(since)) = self.member.old else {
-            return false;
+        // That mark goes once it follows the new primary, but it keeps its own data until it has synced.
+        let since = match self.member.old {
+            Some(StaleReason::Since(since)) => since,
+            _ if !self.member.synced => switch.at,
+            _ => return false,
         };
         // Another server has been there for longer.
         let is_member = self.member.run_id.as_ref() == Some(&self.info.run_id) || self.started_after(since);
