@@ -171,7 +171,7 @@ impl DetectorRules {
             (Role::Replica, ProbeLevel::Distant) => self.down_after_ms.clamp(PERIOD_MAX_MS, DISTANT_MAX_MS),
             (Role::Replica, ProbeLevel::Near) => slowest,
             (Role::Replica, ProbeLevel::Calm) => share_ms.clamp(PERIOD_MAX_MS, CALM_MAX_MS),
-            (Role::Replica, ProbeLevel::Sparse) => share_ms.clamp(SPARSE_REPLICA_MS, CALM_MAX_MS),
+            (Role::Replica, ProbeLevel::Sparse) => self.down_after_ms.clamp(SPARSE_REPLICA_MS, CALM_MAX_MS),
             (Role::Primary, ProbeLevel::Distant | ProbeLevel::Sparse | ProbeLevel::Calm)
                 if share_ms > PERIOD_MAX_MS =>
             {

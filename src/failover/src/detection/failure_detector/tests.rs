@@ -150,7 +150,7 @@ fn a_large_fleet_gets_half_as_many_of_the_frequent_pings() {
         })
     };
     assert_eq!(periods(Role::Primary), [50, 200, 600, 1_000, 2_000, 3_000]);
-    assert_eq!(periods(Role::Replica), [2_000, 2_000, 2_000, 2_000, 2_000, 3_000]);
+    assert_eq!(periods(Role::Replica), [2_000, 2_000, 3_000, 3_000, 3_000, 3_000]);
 }
 
 /// Returns how long after a failure the primary is Down. It fails `age_ms` after a reply.
