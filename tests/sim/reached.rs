@@ -32,7 +32,6 @@ const LOST: &[(&str, &str)] = &[
     ("down", "abort: candidate down"),
     ("restarted", "abort: candidate restarted"),
     ("connection refused", "abort: candidate refused the connection"),
-    ("stayed a replica", "abort: candidate stayed a replica"),
     ("refused", "abort: candidate refused the order"),
     ("copied other data", "abort: candidate copied other data"),
 ];

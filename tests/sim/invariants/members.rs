@@ -4,7 +4,7 @@
 
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::planned_work::MembersPhase;
-use cfgserver_model::{Group, GroupId, Membership, PlannedWorkMode};
+use cfgserver_model::{Group, GroupId, Lineage, Member, Membership, PlannedWorkMode};
 use cfgserver_state::{Command, CommandOutcome, MembersChange, PlannedWorkChange, State};
 
 use super::{Invariant, Scene};
@@ -97,8 +97,11 @@ impl Members {
             return Err(format!("{}: {change:?} during a failover", group.name));
         }
         match change {
-            MembersChange::Joined { address, .. } => {
+            MembersChange::Joined { address, member, .. } => {
                 scene.judges(self.name());
+                if has_other_history(scene, group, member) {
+                    return Err(format!("{address} joins {} with other data", group.name));
+                }
                 match scene.fleet().at(*address) {
                     Some(who) if !is_apart(scene, group, who, took_ms) => Ok(()),
                     _ => Err(format!("{address} joins {} and is not in sync", group.name)),
@@ -112,6 +115,13 @@ impl Members {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether the data of an instance has no common ancestor with that which the group has accepted as its primary's.
+fn has_other_history(scene: &dyn Scene, group: &Group, joiner: &Member) -> bool {
+    let root = |lineage: Option<&Lineage>| scene.fleet().lineages.root(&lineage?.replid);
+    let roots = root(joiner.lineage.as_ref()).zip(root(group.primary_lineage()));
+    roots.is_some_and(|(its, ours)| its != ours)
 }
 
 /// All remaining members are in sync. A replica that the primary has just listed does not count yet.

@@ -73,7 +73,7 @@ fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
     }
     let is_outsider = |source: Address| {
         let was_seen = group.members.get(&source).is_some_and(|member| member.run_id.is_some());
-        let is_accepted = |server| is_vouched_for(group, source, server);
+        let is_accepted = |server: &Server| !server.is_stranger && is_vouched_for(group, source, server);
         !was_seen || !scene.server_at(source).is_none_or(is_accepted)
     };
     let has_copied = instance.running && (instance.link_up() || instance.was_overwritten);

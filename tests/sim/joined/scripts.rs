@@ -165,8 +165,12 @@ impl Server {
     fn handle_fields(&mut self, step: FieldStep, key: &Bytes, fields: &[Bytes]) {
         let (mut gone, mut differs) = (Vec::new(), false);
         for field in fields {
-            let hash = self.get(key).filter(|entry| entry.kind == b'h');
-            match (hash.and_then(|hash| hash.member(field)), step) {
+            let entry = self.get(key);
+            if entry.as_ref().is_some_and(|entry| entry.kind != b'h') {
+                differs = matches!(step, FieldStep::Probe | FieldStep::Expire(_));
+                break;
+            }
+            match (entry.and_then(|hash| hash.member(field)), step) {
                 (None, _) => gone.push(field.clone()),
                 (Some((value, at)), FieldStep::SendBack(basis))
                 | (Some((value, at @ Some(_))), FieldStep::Expire(basis)) => {

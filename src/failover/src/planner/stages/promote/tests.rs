@@ -248,6 +248,16 @@ fn a_primary_that_goes_down_while_the_pause_is_being_ordered_is_waited_for() {
     }
 }
 
+#[test]
+fn a_candidate_that_is_still_a_replica_after_its_promotion_is_given_up() {
+    let mut case = Case::new();
+    case.answer(CANDIDATE, "b", Order::Promote, healthy_info("b", Role::Replica));
+    let reason = FailoverAbortReason::Candidate("stayed a replica".into());
+    let aborts =
+        |action: &Action| matches!(action, Action::Propose(Command::AbortFailover { fault, .. }) if *fault == reason);
+    assert!(case.plan().iter().any(aborts));
+}
+
 /// The candidate had completed the copy of an empty primary just before the promotion.
 #[test]
 fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
