@@ -7,7 +7,6 @@ use std::time::Duration;
 use cfgserver_leader::conversations::LostWritesQuery;
 use cfgserver_model::{LossCount, NodeId, NodeLostWritesFile};
 use cfgserver_redis::{DivergedWritesError, InstanceTarget, ResyncError, read_diverged_writes};
-use tokio::time::{Instant, timeout_at};
 
 use crate::LostWritesFolder;
 
@@ -46,8 +45,8 @@ pub(super) async fn read(
         primary,
         now,
     };
-    let deadline = Instant::now() + READ_TIMEOUT;
-    let count = match timeout_at(deadline, read_diverged_writes(&leaver, parts)).await {
+    let time_is_up = tokio::time::sleep(READ_TIMEOUT + SAVE_GRACE);
+    let count = match tokio::time::timeout(READ_TIMEOUT, read_diverged_writes(&leaver, parts)).await {
         Ok(Ok(count)) => count,
         Ok(Err(error)) => return (Err(reason(&error)), None),
         Err(_) => return (Err("it could not be read within 3 seconds".to_owned()), None),
@@ -55,8 +54,11 @@ pub(super) async fn read(
     let Some(saving) = saving else {
         return (Ok(count), None);
     };
-    let saved = timeout_at(deadline + SAVE_GRACE, saving.finish()).await;
-    let saved = saved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let saved = tokio::select! {
+        biased;
+        saved = saving.finish() => saved,
+        () = time_is_up => Err(io::ErrorKind::TimedOut.into()),
+    };
     let saved = saved.unwrap_or_else(|error| {
         tracing::warn!(target: "cfgserver::control", group = %group.name, address = %login.address, %error, "cannot save lost writes");
         None
