@@ -172,6 +172,19 @@ impl RoutingTable {
         is_news
     }
 
+    /// Returns the pools whose topology is older than the primary of one of these groups, which are sorted.
+    pub fn pools_behind(&self, groups: &[String]) -> BTreeSet<String> {
+        let is_behind = |document: &TrackedTopology| {
+            document.servers.iter().any(|server| {
+                let group = groups.binary_search_by(|name| name.as_str().cmp(server.group.as_str()));
+                let route = group.ok().and_then(|at| self.routes.get(&groups[at]));
+                route.is_some_and(|route| route.version > document.version && !is_at(server, route.primary))
+            })
+        };
+        let pools = self.pools.iter().filter(|(_, document)| is_behind(document));
+        pools.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Seeds the table with a topology that the proxy already runs. If several proxy pools track
     /// the same cluster pool, the oldest topology wins.
     pub fn seed_pool(&mut self, document: &TrackedTopology) {
@@ -203,6 +216,11 @@ impl RoutingTable {
             RouteUpdate::Same
         }
     }
+}
+
+/// Whether the topology has this address for the server's primary.
+pub(crate) fn is_at(server: &TopologyServer, primary: Address) -> bool {
+    (server.ip, server.port) == (primary.ip, primary.port)
 }
 
 /// A route on disk, with each address as `ip:port`.
@@ -249,6 +267,9 @@ pub struct TrackedTopology {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub side: Option<String>,
     pub version: Revision,
+    /// The version at which a server's address last changed. Not saved: it matters only until the topology is adopted.
+    #[serde(default, skip_serializing)]
+    pub moved: Revision,
     /// Hash, distribution and hash tag.
     #[serde(flatten)]
     pub rules: RingConfig,
@@ -358,6 +379,22 @@ mod tests {
         assert_eq!(table.update_route("g", route(2, 8, &[])), RouteUpdate::Same);
         assert_eq!(table.update_route("g", route(2, 9, &[])), RouteUpdate::Same);
         assert_eq!(table.routes["g"], route(2, 9, &[]));
+    }
+
+    #[test]
+    fn a_topology_is_behind_a_newer_route_with_another_primary() {
+        let document = r#"{"cluster":"c","pool":"p","version":5,"hash":"md5","distribution":"ketama",
+            "servers":[{"name":"s","weight":1,"group":"g","ip":"10.0.0.1","port":1}]}"#;
+        let is_behind = |route: Route, looked_up: &str| {
+            let mut table = RoutingTable::default();
+            table.update_pool(serde_json::from_str(document).unwrap());
+            table.update_route("g", route);
+            table.pools_behind(&[looked_up.to_owned()]).contains("p")
+        };
+        assert!(is_behind(route(2, 6, &[]), "g"));
+        assert!(!is_behind(route(1, 6, &[]), "g"), "only a setting has changed");
+        assert!(!is_behind(route(2, 4, &[]), "g"), "the route is older");
+        assert!(!is_behind(route(2, 6, &[]), "other"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cfgserver_agent::{ApplyOutcome, Config, ProxyOutput, RoutingTable, TrackedTopology};
 
 use super::folder::{AgentFolder, at, moved, open, table};
+use super::names::RESTARTED;
 
 const POOL: &str = "\
 alpha:
@@ -88,6 +89,41 @@ async fn a_planned_change_waits_for_permission_and_a_failover_does_not() {
     assert_eq!(folder.read("proxy.yml"), after_failover + "   - 10.0.0.3:6379:1 new\n");
     assert_eq!((version(&output), folder.count("restarted")), (Some(6), 2));
     assert!(!output.status().pools["alpha"].waits);
+}
+
+/// The table after the primary of the first server has moved.
+fn after_switch(servers: &[(&str, &str)]) -> RoutingTable {
+    let servers = [&[("one", "10.0.0.9")], &servers[1..]].concat();
+    let mut table = known(TrackedTopology {
+        moved: 7,
+        ..document(7, "fnv1a_64", &servers)
+    });
+    table.routes.get_mut("alpha-one").unwrap().primary = at("10.0.0.9:6379");
+    table
+}
+
+#[tokio::test]
+async fn a_host_name_does_not_follow_a_new_primary_with_the_ring_from_before_a_split() {
+    let folder = folder();
+    folder.write("hosts", "127.0.0.1 localhost\n");
+    let mut output = started(&folder.config(RESTARTED), &known(document(5, "fnv1a_64", &TWO))).await;
+    assert!(!output.update_host_names(&after_switch(&THREE)));
+    assert!(!folder.read("hosts").contains("10.0.0.9"));
+    output.update_host_names(&after_switch(&TWO));
+    assert!(folder.read("hosts").contains("10.0.0.9"), "an ordinary failover");
+}
+
+/// The cluster has split a group without waiting for this proxy, whose first report was still on its way.
+#[tokio::test]
+async fn a_proxy_does_not_follow_a_new_primary_with_the_ring_from_before_a_split() {
+    let folder = folder();
+    let mut output = started(&folder.restarted(""), &known(document(5, "fnv1a_64", &TWO))).await;
+    moved(&output.apply(&after_switch(&THREE)).await);
+    assert_eq!(
+        folder.read("proxy.yml"),
+        POOL.replace("10.0.0.1", "10.0.0.9") + "   - 10.0.0.3:6379:1 new\n"
+    );
+    assert_eq!((version(&output), folder.count("restarted")), (Some(7), 1));
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use super::folder::{AgentFolder, eventually, open, table};
 
 const HOSTS: [[u8; 4]; 2] = [[127, 0, 0, 21], [127, 0, 0, 22]];
 /// The section of an agent that finds the proxy running.
-const RESTARTED: &str = "[proxy]\nkind = \"nutcracker\"\ntemplate = \"proxy.yml\"\nnames = true\nhosts = \"hosts\"\nrestart = [\"./restart\"]\n";
+pub(super) const RESTARTED: &str = "[proxy]\nkind = \"nutcracker\"\ntemplate = \"proxy.yml\"\nnames = true\nhosts = \"hosts\"\nrestart = [\"./restart\"]\n";
 
 /// A Redis on one of several addresses of this host, which all have the same port.
 struct Instance {

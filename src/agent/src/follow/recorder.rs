@@ -11,6 +11,7 @@ use tracing::{error, info, warn};
 use crate::follow::pools::PoolReply;
 use crate::run::{Board, publish};
 use crate::state::{SavedState, StateDir};
+use crate::table::is_at;
 use crate::{NeededGroups, Route, RouteUpdate, WrongClusterError};
 
 /// Status of group tracking: the current node, and any problems with nodes, groups and pools.
@@ -213,7 +214,7 @@ impl Recorder {
                 let routes = &self.saved.table.routes;
                 let moved = document.servers.iter().filter(|server| {
                     let known = routes.get(server.group.as_str()).map(|route| route.primary);
-                    known.is_none_or(|known| (known.ip, known.port) != (server.ip, server.port))
+                    known.is_none_or(|known| !is_at(server, known))
                 });
                 let moved: Vec<String> = moved.map(|server| server.group.to_string()).collect();
                 if self.saved.table.update_pool(*document) {

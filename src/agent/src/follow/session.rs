@@ -222,9 +222,16 @@ impl<'f> Session<'f> {
             return Ok(());
         }
         let all = self.due.len() >= self.needed.groups.len();
-        let due: Vec<String> = std::mem::take(&mut self.due).into_iter().collect();
-        for groups in due.chunks(GROUPS_AT_ONCE) {
-            self.look_up(groups).await?;
+        let mut looked_up = BTreeSet::new();
+        while !self.due.is_empty() {
+            let due: Vec<String> = std::mem::take(&mut self.due).into_iter().collect();
+            for groups in due.chunks(GROUPS_AT_ONCE) {
+                self.look_up(groups).await?;
+            }
+            // After a split, a group's new primary serves only part of the keys that the former ring sends to it.
+            self.due_pools = self.follower.recorder.saved.table.pools_behind(&due);
+            self.query_due_pools().await?;
+            looked_up.extend(due);
         }
         // Clients wait for the new address, and the two fsyncs of a save would take most of that time.
         self.follower.recorder.publish();
@@ -233,7 +240,7 @@ impl<'f> Session<'f> {
         // After the commit, so that the delivery never sees a switch ended without its new address.
         self.follower.board.open_switches.send_if_modified(|switching| {
             let before = switching.len();
-            switching.retain(|group, _| due.binary_search(group).is_err());
+            switching.retain(|group, _| !looked_up.contains(group));
             switching.len() != before
         });
         if all {

@@ -2,8 +2,9 @@
 //!
 //! A pool starts tracking a cluster pool only if that remaps no key to another Redis, or if the
 //! operator allows remapping. It then adopts each newer topology: immediately if the config is
-//! unaffected, otherwise once the cluster permits a restart. The topologies in use are persisted,
-//! so that neither a restarted agent nor a lagging node rolls the proxy back to an older one.
+//! unaffected or a primary has moved, otherwise once the cluster permits a restart. The topologies in
+//! use are persisted, so that neither a restarted agent nor a lagging node rolls the proxy back to an
+//! older one.
 //!
 //! Editing a pool's text is in `proxy_file`.
 
@@ -200,7 +201,7 @@ impl TrackedPools {
         let is_same_file = is_same_file && (followed.is_some() || stays());
         self.check_netease(newest).map_err(TopologyBlocker::Fault)?;
         if !is_same_file {
-            if !permitted {
+            if !permitted && !followed.is_some_and(|known| has_moved_since(known, newest)) {
                 return Err(TopologyBlocker::AwaitingPermit);
             }
             self.saved.restart_pending = true;
@@ -216,6 +217,16 @@ impl TrackedPools {
             info!(target: "cfgserver::agent", pool, "{remark}");
         }
         Ok(())
+    }
+
+    /// Whether a pool must restart with its newest topology before any of its servers may follow a new primary.
+    pub(super) fn has_outdated_ring(&self, table: &RoutingTable) -> bool {
+        self.saved.pools.values().any(|known| {
+            let newest = table.pools.get(&known.pool);
+            newest.is_some_and(|newest| {
+                has_moved_since(known, newest) && !is_same_ring(&known.ring_spec(), &newest.ring_spec())
+            })
+        })
     }
 
     /// Returns the endpoint of each server of a pool, by its name in the hash ring.
@@ -393,6 +404,12 @@ impl TrackedPools {
         }
         status
     }
+}
+
+/// Whether a primary has moved since the `known` topology. The proxy must not follow it with the old ring: after a split, it would
+/// write keys to the half that deletes them.
+fn has_moved_since(known: &TrackedTopology, newest: &TrackedTopology) -> bool {
+    newest.moved > known.version
 }
 
 /// Blocks a proxy pool from tracking `document` if that would remap keys, or if that is not known

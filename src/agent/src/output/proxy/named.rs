@@ -314,7 +314,7 @@ impl ManagedProxy {
     /// Immediately points the servers' host names at their new primaries. Returns whether nothing
     /// else requires a proxy restart.
     pub(crate) fn update_host_names(&mut self, table: &RoutingTable) -> bool {
-        if self.named.as_ref().is_none_or(|named| named.fault.is_some()) {
+        if !self.uses_names() || self.pools.has_outdated_ring(table) {
             return false;
         }
         let planned = self.present().and_then(|present| self.plan(present.as_ref(), table));
