@@ -107,7 +107,9 @@ fn a_replica_that_missed_a_migration_does_not_take_the_slot_back() {
         knows(replica, migrated) && replica.copies(source)
     });
     source.kill();
-    wait_until("it is promoted", FAILOVER, || replica.is_primary());
+    wait_until("it is promoted", FAILOVER, || {
+        replica.is_primary() && target.says(&["CLUSTER", "INFO"], "cluster_state:ok")
+    });
     assert!(replica.own_slots().starts_with("1-"), "{}", replica.own_slots());
     assert_eq!(target.call(&["GET", KEY_OF_SLOT_0]).text(), "kept");
 }

@@ -370,7 +370,7 @@ const STEPS: &[ClusterTestCase] = &[
     ("epochs are raised after a cancel too", |b| { replace_target(b); cancel(b) }, "record; 1 CLUSTER BUMPEPOCH"),
     ("but not while nodes have different ones", |b| { replace_target(b); b.answers(3).info.current_epoch -= 1 }, "keys"),
     ("nor during an atomic migration", |b| { replace_target(b); b.answers(3).is_migrating = true }, "keys"),
-    ("a replica has missed a migration", |b| miss_migration(b, 1), "1 CLUSTER BUMPEPOCH"),
+    ("a replica has missed a migration", |b| miss_migration(b, 1), "record; 1 CLUSTER BUMPEPOCH"),
     ("it will believe an owner with a higher epoch", |b| { work(b, 2); miss_migration(b, 3) }, "keys"),
     ("only the leader misses it", |b| { work(b, 2); b.cut(1) }, "wait: h1:7001, .."),
     ("its peers may flag it any moment", |b| { work(b, 2); b.cut(1); b.advance(1_500) }, "record; 4 CLIENT PAUSE 3000 WRITE"),
