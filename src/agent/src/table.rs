@@ -172,13 +172,14 @@ impl RoutingTable {
         is_news
     }
 
-    /// Returns the pools whose topology is older than the primary of one of these groups, which are sorted.
-    pub fn pools_behind(&self, groups: &[String]) -> BTreeSet<String> {
+    /// Returns the pools whose topology is from before the cutover that has moved the primary of one of these groups, which are sorted.
+    pub fn pools_behind_cutover(&self, groups: &[String]) -> BTreeSet<String> {
         let is_behind = |document: &TrackedTopology| {
             document.servers.iter().any(|server| {
                 let group = groups.binary_search_by(|name| name.as_str().cmp(server.group.as_str()));
                 let route = group.ok().and_then(|at| self.routes.get(&groups[at]));
-                route.is_some_and(|route| route.version > document.version && !is_at(server, route.primary))
+                let has_moved = |route: &Route| route.version > document.version && !is_at(server, route.primary);
+                route.is_some_and(has_moved) && document.is_being_split(server)
             })
         };
         let pools = self.pools.iter().filter(|(_, document)| is_behind(document));
@@ -337,6 +338,12 @@ impl TrackedTopology {
         }
     }
 
+    /// Whether the server's group is one half of a split: until the cutover, both have the same primary.
+    fn is_being_split(&self, server: &TopologyServer) -> bool {
+        let mut others = self.servers.iter().filter(|other| other.group != server.group);
+        others.any(|other| (other.ip, other.port) == (server.ip, server.port))
+    }
+
     /// Returns the ID of the hash ring, which the cluster compares with its own after a restore.
     pub fn ring_id(&self) -> String {
         ring_id_of_document(&self.rules, &self.servers)
@@ -382,19 +389,21 @@ mod tests {
     }
 
     #[test]
-    fn a_topology_is_behind_a_newer_route_with_another_primary() {
-        let document = r#"{"cluster":"c","pool":"p","version":5,"hash":"md5","distribution":"ketama",
-            "servers":[{"name":"s","weight":1,"group":"g","ip":"10.0.0.1","port":1}]}"#;
-        let is_behind = |route: Route, looked_up: &str| {
+    fn a_topology_is_read_again_only_if_a_half_of_a_split_has_moved() {
+        let document = r#"{"cluster":"c","pool":"p","version":5,"hash":"md5","distribution":"ketama","servers":[
+            {"name":"s","weight":1,"group":"half","ip":"10.0.0.1","port":1},
+            {"name":"b-s","weight":1,"group":"b-half","ip":"10.0.0.1","port":1},
+            {"name":"t","weight":1,"group":"whole","ip":"10.0.0.1","port":3}]}"#;
+        let is_behind = |group: &str, route: Route| {
             let mut table = RoutingTable::default();
             table.update_pool(serde_json::from_str(document).unwrap());
-            table.update_route("g", route);
-            table.pools_behind(&[looked_up.to_owned()]).contains("p")
+            table.update_route(group, route);
+            table.pools_behind_cutover(&[group.to_owned()]).contains("p")
         };
-        assert!(is_behind(route(2, 6, &[]), "g"));
-        assert!(!is_behind(route(1, 6, &[]), "g"), "only a setting has changed");
-        assert!(!is_behind(route(2, 4, &[]), "g"), "the route is older");
-        assert!(!is_behind(route(2, 6, &[]), "other"));
+        assert!(is_behind("half", route(2, 6, &[])));
+        assert!(!is_behind("half", route(1, 6, &[])), "only a setting has changed");
+        assert!(!is_behind("half", route(2, 4, &[])), "the route is older");
+        assert!(!is_behind("whole", route(2, 6, &[])), "a failover waits for nothing");
     }
 
     #[test]

@@ -229,7 +229,7 @@ impl<'f> Session<'f> {
                 self.look_up(groups).await?;
             }
             // After a split, a group's new primary serves only part of the keys that the former ring sends to it.
-            self.due_pools = self.follower.recorder.saved.table.pools_behind(&due);
+            self.due_pools = self.follower.recorder.saved.table.pools_behind_cutover(&due);
             self.query_due_pools().await?;
             looked_up.extend(due);
         }

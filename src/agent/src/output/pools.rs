@@ -223,9 +223,7 @@ impl TrackedPools {
     pub(super) fn has_outdated_ring(&self, table: &RoutingTable) -> bool {
         self.saved.pools.values().any(|known| {
             let newest = table.pools.get(&known.pool);
-            newest.is_some_and(|newest| {
-                has_moved_since(known, newest) && !is_same_ring(&known.ring_spec(), &newest.ring_spec())
-            })
+            newest.is_some_and(|newest| has_moved_since(known, newest) && !self.makes_same_file(known, newest))
         })
     }
 
