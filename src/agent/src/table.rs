@@ -268,8 +268,8 @@ pub struct TrackedTopology {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub side: Option<String>,
     pub version: Revision,
-    /// The version at which a server's address last changed. Not saved: it matters only until the topology is adopted.
-    #[serde(default, skip_serializing)]
+    /// The version at which a server's address last changed.
+    #[serde(default)]
     pub moved: Revision,
     /// Hash, distribution and hash tag.
     #[serde(flatten)]

@@ -77,9 +77,7 @@ fn a_replica_that_missed_a_migration_does_not_take_the_slot_back() {
     const KEY_OF_SLOT_0: &str = "06S";
     let Some(lab) = Lab::open() else { return };
     let mut shards = Shards::start(&lab, std::path::Path::new("redis-server"), Shards::THREE, &[]);
-    let [source, replica, target, ..] = &mut shards.servers[..] else {
-        unreachable!()
-    };
+    let (source, target) = (&shards.servers[0], &shards.servers[2]);
     target.call(&["CLUSTER", "SETSLOT", "0", "IMPORTING", &source.id()]);
     target.call(&["CLUSTER", "SETSLOT", "0", "NODE", &target.id()]);
     target.call(&["SET", KEY_OF_SLOT_0, "kept"]);
@@ -88,10 +86,14 @@ fn a_replica_that_missed_a_migration_does_not_take_the_slot_back() {
     });
     source.call(&["CLUSTER", "BUMPEPOCH"]);
     let (outranks, migrated) = (format!("{} connected 1-", source.epoch()), " connected 0 ");
-    let knows = |replica: &Server, text| replica.says(&["CLUSTER", "NODES"], text);
-    wait_until("the replica knows both", FAILOVER, || {
-        knows(replica, &outranks) && knows(replica, migrated)
+    let knows = |server: &Server, text| server.says(&["CLUSTER", "NODES"], text);
+    // A node that lacks the source's new epoch would believe the outdated view at once.
+    wait_until("all nodes know both", FAILOVER, || {
+        shards
+            .running()
+            .all(|server| knows(server, &outranks) && knows(server, migrated))
     });
+    let replica = &mut shards.servers[1];
     replica.call(&["CLUSTER", "SAVECONFIG"]);
     // The view of a replica that hears of the source's new epoch before it hears from the target.
     replica.restart_with_view(|view| {
