@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_test_support::{Lab, Node, shown};
+use cfgserver_test_support::{Client, Lab, Node, Process, SOON, shown, wait_for, wait_until};
 
 use super::command_line::entries;
 use super::facts::Facts;
@@ -35,6 +35,10 @@ const PROBES: &[(&str, &[&str])] = &[
         "import --from {locked} --from-password-file password --to {node}",
         &["IMPORT_FROM_USER"],
     ),
+    (
+        "run g --name 127.0.0.1 --auth-user user --node {closed} --node-password-file unknown -- redis-server",
+        &["RUN_AUTH_PASS", "RUN_AUTH_PASS_FILE"],
+    ),
 ];
 const PASSWORD: &str = "secret";
 
@@ -50,6 +54,25 @@ fn probe(sandbox: &Sandbox, observed: &mut Facts, command: &str, variables: &[&s
         let reader = command.split(' ').next().unwrap();
         observed.add(&format!("CFGSERVER_{variable}"), &format!("read-by={reader}"));
     }
+}
+
+/// No output shows this variable, so a node has to be started with it.
+fn accepts_initial_password(sandbox: &Sandbox) -> bool {
+    let (port, log) = (sandbox.lab.port(), sandbox.lab.folder().join("initial.log"));
+    let line = format!("CFGSERVER_INITIAL_PASSWORD={PASSWORD} serve --listen 127.0.0.1:{port} --data-dir initial");
+    let _node = Process::start(&mut sandbox.command(&line), &log);
+    let call = |words: &[&str]| Client::reach(([127, 0, 0, 1], port).into(), SOON)?.try_call(words);
+    let needs_password = wait_for("the node is ready", SOON, || {
+        let reply = call(&["SENTINEL", "MASTERS"]).ok()?;
+        let needs_password = reply.is_error() && reply.text().starts_with("NOAUTH");
+        (needs_password || !reply.is_error()).then_some(needs_password)
+    });
+    if needs_password {
+        wait_until("the password is accepted", SOON, || {
+            call(&["AUTH", PASSWORD]).unwrap().is_ok()
+        });
+    }
+    needs_password
 }
 
 #[test]
@@ -69,6 +92,10 @@ fn environment_variables_stay_compatible() {
     sandbox.write("password", PASSWORD);
     for (command, variables) in PROBES {
         probe(&sandbox, &mut observed, command, variables);
+    }
+
+    if accepts_initial_password(&sandbox) {
+        observed.add("CFGSERVER_INITIAL_PASSWORD", "read-by=serve");
     }
 
     let (pinned, entries) = (snapshots.pinned(), entries(&shown(&sandbox.run("serve -h")).1));

@@ -2,7 +2,9 @@
 //!
 //! Every release is probed on the same fleet. A feature that older releases cannot set up needs a scenario of its own.
 
-use cfgserver_test_support::{FAILOVER, Lab, Redis, has_program, wait_until};
+use std::net::TcpStream;
+
+use cfgserver_test_support::{FAILOVER, Lab, Redis, SOON, has_program, wait_until};
 
 use super::session::{Daemon, Session};
 
@@ -68,6 +70,8 @@ fn exit_codes_without_a_fleet_stay_compatible() {
             "import --to {node}",
             "drain",
             "status --unknown",
+            "joined --flush",
+            "run g",
         ],
     );
     session.run(
@@ -91,6 +95,7 @@ fn exit_codes_without_a_fleet_stay_compatible() {
             "region --node {closed}",
             "split a --node {closed}",
             "status --node {closed}",
+            "switchover a --node {closed}",
             "undrain 127.0.0.2 --node {closed}",
         ],
     );
@@ -424,6 +429,45 @@ fn joined_pools_stay_compatible() {
             "region switch west --pool carts --check --json",
         ],
     );
+    session.watch("no terminal", &["joined carts --flush"]);
+    session.finish();
+}
+
+#[test]
+fn supervised_instances_with_host_names_stay_compatible() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(mut session) = Session::start(&lab, "supervised", "0.5.0") else {
+        return;
+    };
+    for name in ["redis", "health", "waiting"] {
+        session.sandbox.reserve(name, "127.0.0.1");
+    }
+    let _supervisors = [
+        "run shop --node {node} --name localhost --first localhost --http-listen {health} \
+         -- redis-server --port {redis-port} --bind 127.0.0.1",
+        "run other --node {closed} --name 127.0.0.1 --http-listen {waiting} -- redis-server --port {closed-port}",
+    ]
+    .map(|line| session.spawn(line));
+    for address in ["{health}", "{waiting}"] {
+        let address = session.sandbox.expand(address);
+        wait_until("it listens", SOON, || TcpStream::connect(&address).is_ok());
+    }
+    session.watch(
+        "running",
+        &[
+            "GET {health}/ready",
+            "GET {health}/live",
+            "GET {health}/unknown",
+            "GET {waiting}/ready",
+            "GET {waiting}/live",
+            "GET /v1/status/shop",
+            "GET /metrics",
+            "status shop --json",
+            "history shop --json",
+            "export --format toml --from {node}",
+        ],
+    );
+    session.run("running", &["switchover shop"]);
     session.finish();
 }
 
@@ -481,6 +525,7 @@ fn redis_clusters_stay_compatible() {
             "redis-cluster promote {replica} --check --json",
             "redis-cluster replace {replica} --check --json",
             "redis-cluster reshard carts --check --json",
+            "redis-cluster reshard carts --rate 20mb --key-by-key --dry-run --json",
             "redis-cluster close carts --check --json",
             "redis-cluster takeover carts --check --json",
         ],

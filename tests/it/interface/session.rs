@@ -1,6 +1,6 @@
 //! Probes a running node for exit codes, HTTP responses, JSON fields and metrics.
 //!
-//! A probe is a command line, `GET PATH`, `READ FILE` or a `CFG` command. Its facts are named `[STAGE] PROBE`, so released
+//! A probe is a command line, `GET [{ADDRESS}]PATH`, `READ FILE` or a `CFG` command. Its facts are named `[STAGE] PROBE`, so released
 //! stages and probes must keep their text.
 
 use std::io::{Read, Write};
@@ -21,7 +21,7 @@ const PATIENCE_AFTER_BREAK: Duration = Duration::from_secs(5);
 /// A recording has no expected state to wait for. It pauses instead, and keeps only the facts that all samples share.
 const RECORDING_PAUSES: [Duration; 3] = [Duration::from_secs(6), Duration::from_secs(1), Duration::from_secs(1)];
 /// Commands that do not get `--node`: they have no such flag, or had another name for it in the first release.
-const WITHOUT_NODE_FLAG: [&str; 10] = [
+const WITHOUT_NODE_FLAG: [&str; 11] = [
     "agent",
     "check-config",
     "completions",
@@ -31,6 +31,7 @@ const WITHOUT_NODE_FLAG: [&str; 10] = [
     "recover",
     "reset-password",
     "restore",
+    "run",
     "serve",
 ];
 
@@ -104,7 +105,7 @@ impl<'a> Session<'a> {
         [primary, replica]
     }
 
-    /// Starts an agent or a keeper.
+    /// Starts an agent, a keeper or `cfgserver run`.
     pub(super) fn spawn(&self, line: &str) -> Daemon {
         let log = self.sandbox.lab.folder().join("daemons.log");
         Daemon(Process::start(&mut self.sandbox.command(line), &log))
@@ -216,10 +217,12 @@ impl<'a> Session<'a> {
     }
 
     fn request(&self, facts: &mut Facts, source: &str, probe: &str) -> String {
-        let address = self.sandbox.expand("{http}");
+        let (method, target) = probe.split_once(' ').unwrap();
+        let (server, path) = target.split_at(target.find('/').unwrap());
+        let address = self.sandbox.expand(if server.is_empty() { "{http}" } else { server });
         let mut stream = TcpStream::connect(&address).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
-        let request = format!("{probe} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        let request = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();

@@ -151,12 +151,13 @@ fn a_process_waits_for_room_on_its_disk_and_serves_when_there_is_some() {
 
 /// A directory of each format and release, packed when it was new. They are never made anew: what they hold must stay
 /// readable. Those of 0.2.0 and later have a record of every kind of their release.
-const PACKED: [&str; 5] = [
+const PACKED: [&str; 6] = [
     "directory-format-1",
     "directory-format-2",
     "directory-0.2.0",
     "directory-0.3.0",
     "directory-0.4.0",
+    "directory-0.5.0",
 ];
 
 /// Packs a directory with tables, a log, a purge and a snapshot.
@@ -225,12 +226,21 @@ async fn a_directory_of_every_format_opens_with_what_it_holds() {
 
 #[test]
 fn the_directory_of_0_4_0_has_every_kind_of_record_and_no_field_is_dropped() {
+    keeps_every_record("directory-0.4.0", "acdghmpruy");
+}
+
+#[test]
+fn the_directory_of_0_5_0_has_every_kind_of_record_and_no_field_is_dropped() {
+    keeps_every_record("directory-0.5.0", "acdghmpruy");
+}
+
+fn keeps_every_record(name: &str, expected_kinds: &str) {
     let dir = tempfile::tempdir().unwrap();
-    archives::unpack("directory-0.4.0", dir.path());
+    archives::unpack(name, dir.path());
     let stored = RocksStore::open(dir.path(), "fresh").unwrap().state().unwrap();
     // The first byte of a key is its kind: see `RecordKey`.
     let kinds = BTreeSet::from_iter(stored.iter().map(|(key, _)| char::from(key[0])));
-    assert_eq!(String::from_iter(kinds), "acdghmpruy");
+    assert_eq!(String::from_iter(kinds), expected_kinds);
 
     let state = State::from_records(stored.clone()).unwrap();
     assert_eq!(state.joins().pools.len(), 1);

@@ -43,8 +43,17 @@ impl Recorded {
 
 #[test]
 fn an_agent_rebuilds_the_files_of_0_4_0_from_its_state_without_a_node() {
+    rebuilds_files("agent-0.4.0");
+}
+
+#[test]
+fn an_agent_rebuilds_the_files_of_0_5_0_from_its_state_without_a_node() {
+    rebuilds_files("agent-0.5.0");
+}
+
+fn rebuilds_files(archive: &str) {
     let lab = Lab::bare();
-    let recorded = Recorded(unpack(&lab, "agent-0.4.0"));
+    let recorded = Recorded(unpack(&lab, archive));
     let outputs = recorded.outputs();
     assert!(
         outputs.iter().all(|text| text.contains("s1.sigma.6403.")),
@@ -59,8 +68,17 @@ fn an_agent_rebuilds_the_files_of_0_4_0_from_its_state_without_a_node() {
 
 #[test]
 fn an_agent_takes_over_from_0_4_0_without_restarting_the_proxy() {
+    takes_over("agent-0.4.0");
+}
+
+#[test]
+fn an_agent_takes_over_from_0_5_0_without_restarting_the_proxy() {
+    takes_over("agent-0.5.0");
+}
+
+fn takes_over(archive: &str) {
     let lab = Lab::bare();
-    let recorded = Recorded(unpack(&lab, "agent-0.4.0"));
+    let recorded = Recorded(unpack(&lab, archive));
     let (outputs, status) = (recorded.outputs(), recorded.json("state/status.json"));
     let version = status["groups"]["group-0"]["version"].as_u64().unwrap();
     let node = FakeNode::start(
