@@ -1,7 +1,7 @@
 //! `--http-listen`: real nodes, asked by HTTP, also by a real Prometheus.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use cfgserver_test_support::{Lab, Node, NodeOptions, Process, SOON, cfgserver, has_program, wait_for, wait_until};
@@ -53,7 +53,7 @@ fn get(port: u16, path: &str, login: &str) -> (u16, String) {
         "" => String::new(),
         encoded => format!("Authorization: Basic {encoded}\r\n"),
     };
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n{login}Connection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{login}Connection: close\r\n\r\n");
     let response = exchange(port, &request);
     let (head, body) = response.split_once("\r\n\r\n").expect("a whole head");
     assert!(
@@ -120,6 +120,71 @@ fn http_has_the_users_of_the_node_and_probes_need_no_login() {
     );
     let response = exchange(http, "GET /metrics HTTP/1.0\r\n\r\n");
     assert!(response.contains("\r\nWWW-Authenticate: Basic "), "{response}");
+}
+
+/// The status of the response to a request line and headers.
+fn status_of(port: u16, request: &str) -> u16 {
+    let response = exchange(port, &format!("{request}\r\nConnection: TE, close\r\n\r\n"));
+    response[9..12].parse().unwrap()
+}
+
+#[test]
+fn a_page_of_another_site_cannot_read_the_fleet_through_loopback() {
+    // default:any, viewer:open-sesame
+    const INVENTED: &str = "Authorization: Basic ZGVmYXVsdDphbnk=";
+    const VIEWER: &str = "Authorization: Basic dmlld2VyOm9wZW4tc2VzYW1l";
+    let world = Lab::bare();
+    let (node, http) = ready(&world);
+    let named =
+        |path: &str, header: &str| status_of(http, &format!("GET {path} HTTP/1.1\r\nHost: other.example\r\n{header}"));
+    for header in ["X-Forwarded-Host: localhost", "Authorization: Bearer token", INVENTED] {
+        for (path, expected) in [("/v1/status", 403), ("/metrics", 403), ("/ready", 200), ("/", 200)] {
+            assert_eq!(named(path, header), expected, "{path} {header}");
+        }
+    }
+    assert_eq!(status_of(http, "GET /metrics HTTP/1.0"), 200);
+    assert_eq!(status_of(http, "GET /metrics HTTP/1.1\r\nHost: LOCALHOST.:8080"), 200);
+
+    let viewer = ["ACL", "SETUSER", "viewer", "on", ">open-sesame", "+cfg|status"];
+    assert!(node.call(&viewer).is_ok());
+    assert_eq!(
+        named("/v1/status", "Accept: */*"),
+        401,
+        "a browser must ask for the password"
+    );
+    assert_eq!(named("/v1/status", INVENTED), 401);
+    assert_eq!(named("/v1/status", VIEWER), 200);
+}
+
+#[test]
+fn a_listener_on_all_addresses_serves_any_host_name() {
+    let world = Lab::bare();
+    // The lab reserves its ports by listening on one address, which excludes a listener on all of them.
+    let http = TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+    let port = world.port();
+    let words = vec!["--http-listen".to_owned(), format!("0.0.0.0:{http}")];
+    let mut node = Node::new(&world, NodeOptions { id: 1, port, words });
+    node.start();
+    node.wait_ready();
+    assert_eq!(status_of(http, "GET /metrics HTTP/1.1\r\nHost: node-1.example"), 200);
+}
+
+#[test]
+fn probes_work_as_load_balancers_send_them() {
+    let world = Lab::bare();
+    let (_node, http) = ready(&world);
+    for request in [
+        "OPTIONS / HTTP/1.0",
+        "OPTIONS * HTTP/1.1\r\nHost: www",
+        "GET http://node-1.example/ready HTTP/1.1\r\nHost: node-1.example",
+        "GET /ready HTTP/1.1\r\nAuthorization: Bearer token",
+        "GET /ready HTTP/1.1\r\nAuthorization: Basic no-base64!",
+        "GET /metrics HTTP/1.1\r\nAuthorization: Bearer token",
+    ] {
+        assert_eq!(status_of(http, request), 200, "{request}");
+    }
+    let response = exchange(http, "OPTIONS /ready HTTP/1.0\r\n\r\n");
+    assert!(response.contains("\r\nAllow: GET, HEAD, OPTIONS\r\n"), "{response}");
 }
 
 #[test]
@@ -218,6 +283,7 @@ fn a_node_without_a_majority_is_live_but_not_ready() {
     });
     assert_eq!(get(http, "/live", ""), (200, "live\n".to_owned()));
     assert_eq!(get(http, "/ready", "").0, 503);
+    assert_eq!(status_of(http, "OPTIONS /ready HTTP/1.0"), 503);
     assert_eq!(get(http, "/leader", ""), (503, "not the leader\n".to_owned()));
     let (status, text) = get(http, "/metrics", "");
     assert!(status == 200 && text.contains("\ncfgserver_ready 0\n"), "{text}");

@@ -17,7 +17,7 @@ mod request;
 mod response;
 mod route;
 
-pub use request::{HttpRequest, Method};
+pub use request::{Credentials, HttpRequest, Method};
 pub use response::HttpResponse;
 pub use route::{Format, NodePage, Route};
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cfgserver_io::lock;
 use cfgserver_io::net::{Listener, Stream};
 use cfgserver_io::tasks::Tasks;
+use cfgserver_model::split_http_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tracing::info;
@@ -65,21 +66,23 @@ impl Health {
 
     async fn answer(&self, mut client: Stream) -> anyhow::Result<()> {
         let mut input = Vec::new();
-        let path = loop {
+        let response = loop {
             let is_open = client.read_buf(&mut input).await? > 0;
             anyhow::ensure!(is_open && input.len() <= REQUEST_BYTES_MAX, "incomplete request");
             let mut headers = [httparse::EMPTY_HEADER; 64];
             let mut request = httparse::Request::new(&mut headers);
             if request.parse(&input)?.is_complete() {
-                break request
-                    .path
-                    .and_then(|path| path.split('?').next())
-                    .unwrap_or_default()
-                    .to_owned();
+                break self.response(request.method.unwrap_or_default(), request.path.unwrap_or_default());
             }
         };
+        Ok(client.write_all(response.as_bytes()).await?)
+    }
+
+    /// Like a node's probes, these depend on no header: neither on `Host` nor on credentials.
+    fn response(&self, method: &str, target: &str) -> String {
+        let (_, target) = split_http_target(target);
         let state = lock(&self.0).state.clone().unwrap_or(Err("starting".to_owned()));
-        let (status, body) = match (path.as_str(), state) {
+        let (status, body) = match (target.split('?').next().unwrap_or_default(), state) {
             ("/live", _) => ("200 OK", "live".to_owned()),
             ("/ready", Ok(())) => ("200 OK", "ready".to_owned()),
             ("/ready", Err(reason)) => ("503 Service Unavailable", reason),
@@ -88,6 +91,25 @@ impl Health {
         let length = body.len() + 1;
         let head =
             format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close");
-        Ok(client.write_all(format!("{head}\r\n\r\n{body}\n").as_bytes()).await?)
+        match method {
+            "HEAD" => format!("{head}\r\n\r\n"),
+            _ => format!("{head}\r\n\r\n{body}\n"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probes_of_load_balancers_get_the_status_of_the_path() {
+        let health = Health::default();
+        assert!(health.response("OPTIONS", "/ready").starts_with("HTTP/1.1 503 "));
+        health.set(Ok(()));
+        let ready = health.response("GET", "/ready");
+        assert!(ready.starts_with("HTTP/1.1 200 "), "{ready}");
+        assert_eq!(health.response("OPTIONS", "http://shop-0:9122/ready?a"), ready);
+        assert_eq!(health.response("HEAD", "/ready") + "ready\n", ready);
     }
 }

@@ -11,7 +11,7 @@ use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::{Format, NodePage, page};
+use super::{Format, Method, NodePage, page};
 
 /// Minimum body size for compression. Smaller bodies fit into one packet anyway.
 const COMPRESS_BYTES_MIN: usize = 1_400;
@@ -71,8 +71,18 @@ impl HttpResponse {
         Self::text(Status::BadRequest, text)
     }
 
-    pub(super) fn login_required(text: String) -> Self {
-        Self::text(Status::LoginRequired, text)
+    /// Returns the 401 response to [malformed](super::Credentials::Malformed) credentials.
+    pub fn malformed_credentials(target: &str) -> Self {
+        let text = "expected Basic authentication with a user name and a password".to_owned();
+        Self::text(Status::LoginRequired, text).formatted_for(target)
+    }
+
+    /// Returns the 403 response to a request that [may come from another site's web
+    /// page](super::HttpRequest::has_rebindable_host).
+    pub fn rebindable_host(target: &str) -> Self {
+        let text = "without a password or TLS, a listener on loopback serves only localhost and IP addresses: \
+                    use one in the URL, or make the reverse proxy send Host: localhost";
+        Self::text(Status::Forbidden, text.to_owned()).formatted_for(target)
     }
 
     pub(super) fn not_found() -> Self {
@@ -80,7 +90,7 @@ impl HttpResponse {
     }
 
     pub(super) fn read_only() -> Self {
-        Self::text(Status::ReadOnly, "only GET and HEAD are allowed".to_owned())
+        Self::text(Status::ReadOnly, "only GET, HEAD and OPTIONS are allowed".to_owned())
     }
 
     pub(super) fn too_large() -> Self {
@@ -173,7 +183,7 @@ impl HttpResponse {
     }
 
     /// Returns the status line and headers, including `Content-Length`.
-    pub fn head(&self, keeps_open: bool) -> String {
+    pub fn head(&self, method: Method, keeps_open: bool) -> String {
         let content_type = match self.format {
             Format::Text => "text/plain; charset=utf-8",
             Format::Metrics => "text/plain; version=0.0.4; charset=utf-8",
@@ -200,13 +210,18 @@ impl HttpResponse {
         );
         let extra = match (self.status, self.format) {
             (Status::LoginRequired, _) => "WWW-Authenticate: Basic realm=\"cfgserver\", charset=\"UTF-8\"\r\n",
-            (Status::ReadOnly, _) => "Allow: GET, HEAD\r\n",
             (_, Format::Html) => page::HEADERS,
             _ => "",
         };
+        let lists_methods = method == Method::Options || self.status == Status::ReadOnly;
+        let allow = if lists_methods {
+            "Allow: GET, HEAD, OPTIONS\r\n"
+        } else {
+            ""
+        };
         let connection = if keeps_open { "" } else { "Connection: close\r\n" };
         // Writing to a String cannot fail.
-        _ = write!(head, "{extra}{connection}\r\n");
+        _ = write!(head, "{extra}{allow}{connection}\r\n");
         head
     }
 

@@ -21,13 +21,97 @@ fn a_request_is_taken_when_it_is_complete_and_the_next_one_stays() {
         (first.target.as_str(), first.method, first.keep_alive),
         ("/metrics", Method::Get, true)
     );
-    assert_eq!(first.credentials, Some((Bytes::from("a"), Bytes::from("b:c"))));
+    assert_eq!(
+        first.credentials,
+        Credentials::Basic(Bytes::from("a"), Bytes::from("b:c"))
+    );
     let second = HttpRequest::take(&mut input).unwrap().unwrap();
     assert_eq!(
         (second.method, second.keep_alive, second.credentials),
-        (Method::Head, false, None)
+        (Method::Head, false, Credentials::Absent)
     );
     assert_eq!(&input[..], b"more");
+}
+
+fn with_headers(headers: &str) -> Result<HttpRequest, HttpResponse> {
+    taken(&format!("GET / HTTP/1.1\r\n{headers}\r\n\r\n")).map(Option::unwrap)
+}
+
+#[test]
+fn only_names_from_dns_can_be_rebound() {
+    let is_rebindable = |host| with_headers(&format!("Host: {host}")).unwrap().has_rebindable_host;
+    for host in [
+        "",
+        "localhost",
+        "LocalHost:9121",
+        "localhost.:8080",
+        "localhost:",
+        "ui.localhost",
+        "127.0.0.1",
+        "10.0.0.1:80",
+        "[::1]",
+        "[::FFFF:127.0.0.1]:9121",
+        "[fe80::1%25eth0]:9121",
+        "::1",
+        "::1:19121",
+    ] {
+        assert!(!is_rebindable(host), "{host}");
+    }
+    for host in [
+        "other.example",
+        "other.example.:9121",
+        "intranet",
+        "localhost.other.example",
+        "notlocalhost",
+        "127.0.0.1.other.example",
+        "localhost:1@other.example",
+        "[other.example]",
+        "localhost\r\nHost: other.example",
+    ] {
+        assert!(is_rebindable(host), "{host}");
+    }
+    for (request, expected) in [
+        ("GET /metrics HTTP/1.0", false),
+        ("GET http://localhost/metrics HTTP/1.1\r\nHost: other.example", false),
+        ("GET http://other.example/metrics HTTP/1.1\r\nHost: localhost", true),
+    ] {
+        let request = taken(&format!("{request}\r\n\r\n")).unwrap().unwrap();
+        assert_eq!((&*request.target, request.has_rebindable_host), ("/metrics", expected));
+    }
+}
+
+#[test]
+fn every_element_of_a_list_counts_in_every_header() {
+    for (headers, expected) in [
+        ("Connection: TE, Close", false),
+        ("Connection: TE\r\nConnection: close", false),
+        ("Connection: keep-alive, closed", true),
+    ] {
+        assert_eq!(with_headers(headers).unwrap().keep_alive, expected, "{headers}");
+    }
+    for (headers, expected) in [
+        ("Content-Length: 0\r\nContent-Length: 00, 0", true),
+        ("Content-Length: 0\r\nContent-Length: 5", false),
+        ("Content-Length: 0, 5", false),
+        ("Content-Length:", false),
+        ("Transfer-Encoding: chunked", false),
+    ] {
+        assert_eq!(with_headers(headers).is_ok(), expected, "{headers}");
+    }
+}
+
+#[test]
+fn only_basic_authorization_is_for_the_node() {
+    for (value, expected) in [
+        ("Bearer token", Credentials::Absent),
+        ("", Credentials::Absent),
+        ("Basic", Credentials::Malformed),
+        ("Basic no-base64!", Credentials::Malformed),
+        ("Basic YQ==", Credentials::Malformed),
+    ] {
+        let request = with_headers(&format!("Authorization: {value}")).unwrap();
+        assert_eq!(request.credentials, expected, "{value}");
+    }
 }
 
 #[test]
@@ -92,7 +176,7 @@ fn browsers_get_a_page_whose_files_are_of_one_version() {
         assert_eq!(request.unwrap().unwrap().prefers_html, expected, "{accept}");
     }
     let page = HttpResponse::page();
-    let head = page.head(true);
+    let head = page.head(Method::Get, true);
     for header in [
         "Content-Type: text/html; charset=utf-8",
         "Content-Security-Policy: default-src 'none'; script-src 'self'; ",
@@ -133,7 +217,9 @@ fn errors_get_the_status_that_clients_of_http_know() {
     ] {
         let response = HttpResponse::from_reply(Reply::error(error), Format::Json);
         assert!(
-            response.head(true).starts_with(&format!("HTTP/1.1 {status} ")),
+            response
+                .head(Method::Get, true)
+                .starts_with(&format!("HTTP/1.1 {status} ")),
             "{error}"
         );
         assert_eq!(response.into_body(), format!("{{\"error\":\"{error}\"}}"));
@@ -154,7 +240,7 @@ fn programs_get_every_error_as_json() {
     }
     for (path, expected) in [("/v1/status", true), ("/metrics", false)] {
         let response = taken(&format!("POST {path} HTTP/1.1\r\n\r\n")).unwrap_err();
-        assert!(response.head(true).contains(" 405 "));
+        assert!(response.head(Method::Get, true).contains(" 405 "));
         assert_eq!(response.into_body().starts_with(b"{"), expected, "{path}");
     }
 }
@@ -172,7 +258,11 @@ fn long_responses_are_compressed_for_clients_that_can_read_that() {
     }
     let plain = HttpResponse::trouble();
     let compressed = plain.clone().compressed();
-    assert!(compressed.head(true).contains("\r\nContent-Encoding: gzip\r\n"));
+    assert!(
+        compressed
+            .head(Method::Get, true)
+            .contains("\r\nContent-Encoding: gzip\r\n")
+    );
     let (plain, compressed) = (plain.into_body(), compressed.into_body());
     assert!(
         compressed.len() * 2 < plain.len(),

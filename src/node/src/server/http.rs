@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use cfgserver_api::commands::{Effect, LocalAction, Session, dispatch};
-use cfgserver_api::http::{Format, HttpRequest, HttpResponse, Method, NodePage, Route};
+use cfgserver_api::http::{Credentials, Format, HttpRequest, HttpResponse, Method, NodePage, Route};
 use cfgserver_api::view::ListenerMode;
 use cfgserver_io::net::{Stream, UnmetTlsRequirement};
 use cfgserver_leader::messages::Requester;
@@ -125,7 +125,7 @@ async fn send(
     response: HttpResponse,
     shared: &ServerState,
 ) -> io::Result<()> {
-    let head = response.head(keeps_open);
+    let head = response.head(method, keeps_open);
     let mut body = response.into_body();
     if method == Method::Head {
         body.clear();
@@ -147,6 +147,29 @@ fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpRespon
         UnmetTlsRequirement::Certificate => "a client certificate is required (tls-auth-clients)",
     };
     Some(HttpResponse::only_probes(target, reason))
+}
+
+/// Returns the refusal for a request that may come from another site's web page, through DNS
+/// rebinding. Such a page knows no password, and the node has no certificate for its name.
+///
+/// A listener on any other address than loopback is meant for clients that use the machine's names.
+fn refusal_of_other_sites(
+    request: &HttpRequest,
+    stream: &Stream,
+    session: &Session,
+    shared: &ServerState,
+) -> Option<HttpResponse> {
+    let is_proven = stream.is_encrypted() || session.is_password_authenticated();
+    if !shared.is_http_on_loopback || !request.has_rebindable_host || is_proven {
+        return None;
+    }
+    let refusal = HttpResponse::rebindable_host(&request.target);
+    // A browser behind a reverse proxy sends its password only when it is asked to.
+    if shared.with_view(|view| view.state.users().is_empty()) {
+        Some(refusal)
+    } else {
+        Some(refusal.with_auth_challenge())
+    }
 }
 
 /// Compresses the response if the client accepts gzip. Runs on the survey thread, because large
@@ -180,18 +203,25 @@ async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<ServerStat
     };
     let (peer, local) = (address_text(stream.peer_addr()), address_text(stream.local_addr()));
     let mut session = Session::new(ListenerMode::Default, 0, peer, local, shared.clock.now());
-    if let Some((name, password)) = &request.credentials {
-        let login = Request(vec![b"AUTH".as_slice().into(), name.clone(), password.clone()]);
-        let reply = shared.execute(&mut session, &login).await;
-        if matches!(reply, Reply::Error(_)) {
-            return HttpResponse::from_reply(reply, format);
+    match &request.credentials {
+        Credentials::Absent => {}
+        Credentials::Malformed => return HttpResponse::malformed_credentials(&request.target),
+        Credentials::Basic(name, password) => {
+            let login = Request(vec![b"AUTH".as_slice().into(), name.clone(), password.clone()]);
+            let reply = shared.execute(&mut session, &login).await;
+            if matches!(reply, Reply::Error(_)) {
+                return HttpResponse::from_reply(reply, format);
+            }
         }
+    }
+    if let Some(refusal) = refusal_of_other_sites(request, stream, &session, shared) {
+        return refusal;
     }
     let reply = match whole {
         None => shared.execute(&mut session, &question).await,
         Some(whole) => shared.execute_for_document(&mut session, &question, whole).await,
     };
-    let is_anonymous = request.credentials.is_none()
+    let is_anonymous = request.credentials == Credentials::Absent
         && matches!(&reply, Reply::Error(error) if ErrorReplyKind::of(error) == ErrorReplyKind::NotPermitted);
     let response = HttpResponse::from_reply(reply, format);
     match is_anonymous {
