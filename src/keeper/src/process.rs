@@ -18,7 +18,6 @@ use std::fmt::Write as _;
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -132,7 +131,6 @@ impl Keeper {
     fn info(&self) -> String {
         let groups = self.groups();
         let report = self.report().unwrap_or_else(|| KeeperReport::new(self.config.address));
-        let replicas = |kept: &Arc<HostedGroup>| kept.replicas.load(Ordering::Relaxed);
         let mut text = format!(
             "# Replication\r\nrole:slave\r\nslave_priority:0\r\nreplica_announced:0\r\n\r\n# Keeper\r\nkeeper_groups:{}\r\n\
              keeper_groups_receiving:{}\r\nkeeper_replicas:{}\r\nkeeper_disk_bytes:{}\r\n",
@@ -140,14 +138,14 @@ impl Keeper {
             report
                 .groups
                 .saturating_sub((report.faults.len() + report.waiting.len()) as u64),
-            groups.iter().map(replicas).sum::<usize>(),
+            groups.iter().map(|kept| kept.replicas()).sum::<usize>(),
             report.disk_bytes
         );
         if let Some(fault) = &report.disk_fault {
             _ = write!(text, "keeper_disk_fault:{}\r\n", fault.replace(['\r', '\n'], " "));
         }
         for kept in groups {
-            let (name, source, replicas) = (&kept.name, kept.source(), replicas(&kept));
+            let (name, source, replicas) = (&kept.name, kept.source(), kept.replicas());
             let from = match (source.connected, source.fault) {
                 (Some((address, _)), _) => format!("source={address}"),
                 (None, Some(why)) if source.is_left_out => format!("source=none,{why}"),

@@ -5,6 +5,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use cfgserver_model::Address;
 use cfgserver_relay::{FillMode, RelayMark};
@@ -82,8 +83,17 @@ fn start_keeper(lab: &Lab, dir: &Path, port: u16, assignment: &KeeperAssignment)
 
 #[test]
 fn a_keeper_continues_from_the_directory_of_0_4_0() {
+    keeper_continues("keeper-0.4.0");
+}
+
+#[test]
+fn a_keeper_continues_from_the_directory_of_0_5_0() {
+    keeper_continues("keeper-0.5.0");
+}
+
+fn keeper_continues(archive: &str) {
     let Some(lab) = Lab::open() else { return };
-    let folder = unpack(&lab, "keeper-0.4.0");
+    let folder = unpack(&lab, archive);
     let (dir, port) = (folder.join("bj"), lab.port());
     // An abandoned history expires by the timestamp in its name.
     fs::rename(file_with_extension(&dir, "left"), dir.join("stock.9999999999999.left")).unwrap();
@@ -106,6 +116,37 @@ fn a_keeper_continues_from_the_directory_of_0_4_0() {
     });
 }
 
+#[test]
+fn a_new_keeper_deletes_what_a_released_one_has_kept_for_too_long() {
+    for archive in ["keeper-0.4.0", "keeper-0.5.0"] {
+        let Some(lab) = Lab::open() else { return };
+        let folder = unpack(&lab, archive);
+        let segment = folder.join("bj/orders/00000000000000000001");
+        let file = fs::File::open(&segment).unwrap();
+        assert!(String::from_utf8_lossy(&fs::read(&segment).unwrap()).contains("INCR"));
+        let unpacked_at = file.metadata().unwrap().modified().unwrap();
+        file.set_modified(unpacked_at - Duration::from_secs(25 * 3_600))
+            .unwrap();
+
+        let empty = Redis::start(&lab, &[]);
+        let _keeper = start_keeper(
+            &lab,
+            &folder.join("bj"),
+            lab.port(),
+            &assignment(&folder, "bj", &[&empty]),
+        );
+        wait_until("the old writes are in no history", FAILOVER, || {
+            let mut histories = fs::read_dir(folder.join("bj"))
+                .unwrap()
+                .map(|entry| entry.unwrap().path());
+            !histories.any(|history| {
+                let bytes = fs::read(history.join(segment.file_name().unwrap())).unwrap_or_default();
+                String::from_utf8_lossy(&bytes).contains("INCR")
+            })
+        });
+    }
+}
+
 fn marks([bj, nj]: &[Redis; 2]) -> [RelayMark; 2] {
     let texts = [
         get(bj, "cfgserver:from:carts-nj-s1"),
@@ -116,8 +157,17 @@ fn marks([bj, nj]: &[Redis; 2]) -> [RelayMark; 2] {
 
 #[test]
 fn joined_pools_continue_from_a_partition_under_0_4_0() {
+    joined_pools_continue("joined-0.4.0");
+}
+
+#[test]
+fn joined_pools_continue_from_a_partition_under_0_5_0() {
+    joined_pools_continue("joined-0.5.0");
+}
+
+fn joined_pools_continue(archive: &str) {
     let Some(lab) = Lab::open() else { return };
-    let folder = unpack(&lab, "joined-0.4.0");
+    let folder = unpack(&lab, archive);
     let primaries = REGIONS.map(|region| restore(&lab, &folder, region, ""));
     let both = |key: &str| primaries.each_ref().map(|primary| get(primary, key));
     assert_eq!(both("sum"), ["111", "1011"]);

@@ -88,6 +88,7 @@ struct FormerPrimaryState {
     /// The proxy's listen address, as written in its config.
     listen: Mutex<String>,
     has_new: Notify,
+    /// May be locked under `formers`, so that no reason is set for a former primary that was forgotten.
     must_restart: Mutex<Option<RestartReason>>,
 }
 

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex};
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
+use cfgserver_io::watch;
 use cfgserver_model::{CollectMap, Instant};
 use serde::Serialize;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::command::{CommandInvocation, CommandRunner};
@@ -83,15 +84,11 @@ impl HookRunner {
             },
             servers,
         };
-        self.newest.send_if_modified(|newest| {
-            let differs = *newest != input;
-            if differs {
-                // Set here, because the status would show no pending change until the task runs.
-                lock(&self.status).pending = true;
-            }
-            *newest = input;
-            differs
-        });
+        if *self.newest.borrow() != input {
+            // Set here, because the status would show no pending change until the task runs.
+            lock(&self.status).pending = true;
+            self.newest.send_replace(input);
+        }
     }
 
     pub(super) fn status(&self) -> HookStatus {

@@ -59,7 +59,7 @@ impl Liveness {
         is_hanging.then(|| {
             format!(
                 "the proxy is running but not responding to clients at {}",
-                lock(&self.listen)
+                *lock(&self.listen)
             )
         })
     }

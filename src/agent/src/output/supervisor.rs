@@ -239,16 +239,19 @@ impl Supervision {
         Ok(())
     }
 
-    /// Terminates the child with SIGTERM, then with SIGKILL after [`STOP_TIMEOUT`].
+    /// Terminates the child with SIGTERM, then with SIGKILL after [`STOP_TIMEOUT`]. Cancel-safe: the
+    /// next call finishes the work.
     async fn end(&mut self) {
-        let Some(mut running) = self.running.take() else { return };
+        let Some(running) = &mut self.running else { return };
         signal(running.pid, Signal::TERM, true);
         if tokio::time::timeout(STOP_TIMEOUT, running.child.wait()).await.is_err() {
             warn!(target: "cfgserver::agent", pid = running.pid, "proxy ignored SIGTERM, killing it");
             signal(running.pid, Signal::KILL, true);
             let _ = tokio::time::timeout(STOP_TIMEOUT, running.child.wait()).await;
         }
-        self.clean_up(running.pid);
+        let pid = running.pid;
+        self.running = None;
+        self.clean_up(pid);
     }
 
     /// Handles an exit that the agent did not cause, and schedules a restart. Returns the reason.

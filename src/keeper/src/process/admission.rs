@@ -65,7 +65,8 @@ impl Keeper {
     ) -> Result<(Address, Arc<HostedGroup>), String> {
         let from = address.ok_or("REPLCONF listening-port is needed: it says whose replica this is")?;
         let Some((address, kept)) = self.identify(from, id).await else {
-            if let Some(name) = lock(&self.served).get(&from).cloned() {
+            let former_group = lock(&self.served).get(&from).cloned();
+            if let Some(name) = former_group {
                 lock(&self.strays).insert(from, (self.clock.now(), name));
             }
             return Err(format!("{from} belongs to no group that this keeper follows"));

@@ -97,13 +97,13 @@ impl Keeper {
         let others: BTreeMap<_, _> = {
             let mut groups = lock(&self.groups);
             groups.instances = instances;
-            lock(&self.other_addresses).clear();
             groups.unusable.clear();
             let known = std::mem::take(&mut groups.kept).into_iter();
             let (kept, others) = known.partition(|(name, _)| wanted.groups.contains_key(name));
             groups.kept = kept;
             others
         };
+        lock(&self.other_addresses).clear();
         for (name, (kept, tasks)) in others {
             info!(target: "cfgserver::keeper", group = %name, "group is no longer assigned to this keeper");
             tasks.shut_down(STOP_TIMEOUT).await;
@@ -195,6 +195,8 @@ impl Keeper {
             }
             groups
         };
+        let disk_fault = lock(&self.disk_fault).clone();
+        let lost = lock(&self.lost).clone();
         Some(KeeperReport {
             strays,
             address: self.config.address,
@@ -203,9 +205,9 @@ impl Keeper {
             waiting,
             faults,
             left_out,
-            disk_fault: lock(&self.disk_fault).clone(),
+            disk_fault,
             disk_bytes: all.iter().map(|kept| kept.disk_bytes()).sum(),
-            lost: lock(&self.lost).clone(),
+            lost,
             joined: self.joined_reports(),
             time: wanted
                 .groups

@@ -76,6 +76,8 @@ struct AssignedRelay {
 }
 
 /// A keeper's state for joined pools: its relays, their statistics, and any running check.
+///
+/// Locks nest only in this order: `given` or `earlier`, a relay's `pair` or state machine, its `account`.
 #[derive(Default)]
 pub(super) struct RelayRegistry {
     given: Mutex<BTreeMap<GroupName, AssignedRelay>>,

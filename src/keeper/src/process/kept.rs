@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use cfgserver_io::{lock, watch};
+use cfgserver_io::{Guard, lock, watch};
 use cfgserver_model::{Address, GroupName, Instant, Timestamp};
 use cfgserver_state::keepers::KeeperGroupConfig;
 
@@ -21,6 +21,8 @@ use super::left_behind;
 use super::log::SegmentLog;
 
 /// A keeper's runtime state for one group: its history, its disk log and its upstream source.
+///
+/// Locks nest only in this order: `archiving`, `log`, then `history` or `changed`.
 #[derive(Debug)]
 pub(super) struct HostedGroup {
     pub(super) name: GroupName,
@@ -30,9 +32,12 @@ pub(super) struct HostedGroup {
     /// Signals readers that the history has changed.
     changed: watch::Sender<()>,
     log: Arc<Mutex<DiskLog>>,
+    /// Held while archiving, which continues when its caller is dropped. The next caller would
+    /// otherwise write to the same draft.
+    archiving: Mutex<()>,
     source: Mutex<UpstreamStatus>,
     /// Number of replicas currently receiving the stream.
-    pub(super) replicas: AtomicUsize,
+    replicas: AtomicUsize,
     pub(super) acknowledged: DownstreamAcks,
     /// Whether the history has changed since the last flush. An atomic, because thousands of groups
     /// are polled twice a second.
@@ -80,6 +85,7 @@ impl HostedGroup {
             history: Mutex::new(history.unwrap_or_default()),
             changed: watch::Sender::new(()),
             log: Arc::new(Mutex::new(DiskLog { folder, log: Some(log) })),
+            archiving: Mutex::default(),
             source: Mutex::default(),
             replicas: AtomicUsize::new(0),
             acknowledged: DownstreamAcks::default(),
@@ -88,7 +94,7 @@ impl HostedGroup {
         })
     }
 
-    pub(super) fn history(&self) -> MutexGuard<'_, HistoryBuffer> {
+    pub(super) fn history(&self) -> Guard<'_, HistoryBuffer> {
         lock(&self.history)
     }
 
@@ -110,6 +116,16 @@ impl HostedGroup {
 
     pub(super) fn set_source(&self, source: UpstreamStatus) {
         *lock(&self.source) = source;
+    }
+
+    pub(super) fn replicas(&self) -> usize {
+        self.replicas.load(Ordering::Relaxed)
+    }
+
+    /// Counts a replica until the guard is dropped.
+    pub(super) fn count_replica(&self) -> CountedReplica<'_> {
+        self.replicas.fetch_add(1, Ordering::Relaxed);
+        CountedReplica(&self.replicas)
     }
 
     /// Waits for the bytes from `offset` on. Returns `None` if the reader must resync, because the
@@ -202,10 +218,18 @@ impl HostedGroup {
         disk.log.as_ref().map_or((0, None), |log| (log.bytes(), log.oldest()))
     }
 
+    /// Lets the newest segment expire if it was last written before `limit`. Blocks.
+    pub(super) fn rotate_if_idle(&self, limit: Timestamp, now: Timestamp) -> io::Result<()> {
+        let mut disk = lock(&self.log);
+        disk.log.as_mut().map_or(Ok(()), |log| log.rotate_if_idle(limit, now))
+    }
+
     /// Removes the oldest segment, unless it is the only one. Blocks.
     pub(super) fn remove_oldest(&self) -> io::Result<()> {
         let mut disk = lock(&self.log);
-        if let Some(first) = disk.log.as_mut().map(SegmentLog::remove_oldest).transpose()?.flatten() {
+        let Some(log) = &mut disk.log else { return Ok(()) };
+        if let Some(first) = log.remove_oldest()? {
+            self.disk_bytes.store(log.bytes(), Ordering::Relaxed);
             let mut history = self.history();
             let generation = history.generation;
             history.mark_lost(generation, first);
@@ -217,6 +241,7 @@ impl HostedGroup {
     /// primary's last writes may exist nowhere else. Blocks, but other groups can be saved
     /// meanwhile.
     pub(super) fn archive(&self, from: Option<u64>, now: Timestamp) -> io::Result<()> {
+        let _archiving = lock(&self.archiving);
         self.save(now)?;
         let Some(from) = from else {
             let mut disk = lock(&self.log);
@@ -226,7 +251,8 @@ impl HostedGroup {
             self.update_history(HistoryBuffer::forget_saved);
             return Ok(());
         };
-        let (folder, extent) = (lock(&self.log).folder.clone(), self.history().extent().clone());
+        let folder = lock(&self.log).folder.clone();
+        let extent = self.history().extent().clone();
         let draft = left_behind::draft_of(&folder);
         let begin = extent.first.max(from.saturating_sub(left_behind::CONTEXT_BYTES));
         let (mut left, _) = SegmentLog::open(&draft, now)?;
@@ -241,6 +267,14 @@ impl HostedGroup {
             next = left.write(&extent.ids, (begin, next), &[part.into()], now)?;
         }
         left_behind::finish(&draft, &folder, now)
+    }
+}
+
+pub(super) struct CountedReplica<'a>(&'a AtomicUsize);
+
+impl Drop for CountedReplica<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -261,21 +295,11 @@ pub(super) struct DownstreamAcks {
 }
 
 impl DownstreamAcks {
-    /// Allocates a session ID for a replica that starts receiving the stream.
-    pub(super) fn new_session(&self) -> u64 {
-        self.sessions.fetch_add(1, Ordering::Relaxed)
-    }
-
-    pub(super) fn end_session(&self, session: u64) {
-        lock(&self.replicas).remove(&session);
-    }
-
-    /// Records a replica's acknowledged offset, and signals if it is the highest so far.
-    pub(super) fn record(&self, session: u64, generation: u64, offset: u64) {
-        let before = self.highest(generation);
-        lock(&self.replicas).insert(session, (generation, offset));
-        if offset > before {
-            self.changed.send_replace(());
+    /// Begins the session of a replica that starts receiving the stream.
+    pub(super) fn new_session(&self) -> AckSession<'_> {
+        AckSession {
+            acks: self,
+            id: self.sessions.fetch_add(1, Ordering::Relaxed),
         }
     }
 
@@ -290,9 +314,43 @@ impl DownstreamAcks {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_stopping(&self, is_stopping: bool) {
-        self.is_stopping.store(is_stopping, Ordering::Relaxed);
+    /// Marks the primary as shutting down until the guard is dropped. The next primary must not get
+    /// acknowledgements that no replica has given.
+    pub(super) fn mark_stopping(&self) -> StoppingPrimary<'_> {
+        self.is_stopping.store(true, Ordering::Relaxed);
         self.changed.send_replace(());
+        StoppingPrimary(&self.is_stopping)
+    }
+}
+
+pub(super) struct StoppingPrimary<'a>(&'a AtomicBool);
+
+impl Drop for StoppingPrimary<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+}
+
+/// The acknowledgements of one replica, which count until it is dropped.
+pub(super) struct AckSession<'a> {
+    acks: &'a DownstreamAcks,
+    id: u64,
+}
+
+impl AckSession<'_> {
+    /// Records the replica's acknowledged offset, and signals if it is the highest so far.
+    pub(super) fn record(&self, generation: u64, offset: u64) {
+        let before = self.acks.highest(generation);
+        lock(&self.acks.replicas).insert(self.id, (generation, offset));
+        if offset > before {
+            self.acks.changed.send_replace(());
+        }
+    }
+}
+
+impl Drop for AckSession<'_> {
+    fn drop(&mut self) {
+        lock(&self.acks.replicas).remove(&self.id);
     }
 }
 
@@ -347,11 +405,11 @@ mod acknowledged_tests {
         let acknowledged = DownstreamAcks::default();
         let (one, other) = (acknowledged.new_session(), acknowledged.new_session());
         assert_eq!(acknowledged.highest(1), 0, "no replica");
-        acknowledged.record(one, 1, 900);
-        acknowledged.record(other, 1, 950);
+        one.record(1, 900);
+        other.record(1, 950);
         assert_eq!(acknowledged.highest(1), 950);
         assert_eq!(acknowledged.highest(2), 0, "the next primary may have less");
-        acknowledged.end_session(other);
+        drop(other);
         assert_eq!(acknowledged.highest(1), 900);
     }
 }

@@ -13,11 +13,11 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use cfgserver_io::lock;
-use cfgserver_model::{DurationMs, GroupName, LossCount, OrderBy, Revision, Timestamp};
+use cfgserver_model::{GroupName, LossCount, OrderBy, Revision, Timestamp};
 use cfgserver_redis::{
     CommandReader, DeletedKey, DeletionLookup, ExpiryTracker, InstanceTarget, StreamCommand, WriteTally,
     classify_deletions, last_selected_database,
@@ -188,9 +188,9 @@ fn save(
     ask: DeletionQuery<'_>,
     now: Timestamp,
 ) -> io::Result<Vec<(GroupName, KeeperLossReport)>> {
-    let mut all: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+    let mut all: BTreeMap<String, Vec<ArchivedHistory>> = BTreeMap::new();
     for left in list(dir)? {
-        all.entry(left.folder).or_default().push(left.path);
+        all.entry(left.folder.clone()).or_default().push(left);
     }
     let mut found = Vec::new();
     for (name, left) in asked {
@@ -214,12 +214,12 @@ fn save(
 /// writes after the divergence point.
 fn save_from(
     dir: &Path,
-    place: &Path,
+    place: &ArchivedHistory,
     (name, left): (&GroupName, &DivergedPrimary),
     ask: DeletionQuery<'_>,
     now: Timestamp,
 ) -> io::Result<Option<KeeperLossReport>> {
-    let (mut log, extent) = SegmentLog::open(place, now)?;
+    let (mut log, extent) = SegmentLog::open(&place.path, now)?;
     let first = left.fork.first;
     let is_it = |id: &str| id == &*left.fork.replid;
     let extent = extent.filter(|has| is_it(&has.ids.id) && (has.first..has.next).contains(&first));
@@ -233,6 +233,8 @@ fn save_from(
         fs::remove_file(file)?;
         return Ok(None);
     }
+    // Each new process of this keeper writes the file again, which must not delay its expiry.
+    log::set_modified_at(&fs::File::open(&file)?, place.at);
     Ok(Some(KeeperLossReport {
         switch: left.switch,
         count,
@@ -322,23 +324,22 @@ fn selected(log: &mut SegmentLog, extent: &StreamExtent, first: u64) -> io::Resu
     Ok(None)
 }
 
-/// Removes saved writes that are older than `retention_ms`, and the oldest if there are too many. Blocks.
-pub(super) fn expire_saved(dir: &Path, now: Timestamp, keep_ms: DurationMs) -> io::Result<()> {
+/// Removes saved writes that were archived before `limit`, and the oldest if there are too many. Blocks.
+pub(super) fn expire_saved(dir: &Path, limit: Timestamp) -> io::Result<()> {
     let files = match fs::read_dir(dir.join(SAVED)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         files => files?,
     };
-    let mut all: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
+    let mut all: Vec<(Timestamp, u64, PathBuf)> = Vec::new();
     for file in files {
         let file = file?;
         let metadata = file.metadata()?;
-        all.push((metadata.modified()?, metadata.len(), file.path()));
+        all.push((log::modified_at(&metadata)?, metadata.len(), file.path()));
     }
     all.sort();
     let mut bytes: u64 = all.iter().map(|(_, bytes, _)| bytes).sum();
-    let oldest = SystemTime::UNIX_EPOCH + Duration::from_millis(now.0.saturating_sub(keep_ms));
     for (at, own, path) in all {
-        if at >= oldest && bytes <= SAVED_BYTES_MAX {
+        if at >= limit && bytes <= SAVED_BYTES_MAX {
             break;
         }
         bytes -= own;
@@ -405,10 +406,9 @@ mod tests {
         let saved = fs::read(&found.file).unwrap();
         assert_eq!(saved, stream(&["SELECT 3", "SET a 2", "SET b 2"]));
 
-        let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
-        expire_saved(dir.path(), now, 60_000).unwrap();
+        expire_saved(dir.path(), NOW).unwrap();
         assert!(Path::new(&found.file).exists());
-        expire_saved(dir.path(), Timestamp(now.0 + 61_000), 60_000).unwrap();
+        expire_saved(dir.path(), Timestamp(NOW.0 + 1)).unwrap();
         assert!(!Path::new(&found.file).exists());
     }
 }

@@ -8,12 +8,16 @@
 //!
 //! A segment ends at its first corrupt block. Everything after it counts as lost and is requested
 //! again, so the log never has a hole. All methods block.
+//!
+//! A segment's modification time is the time of its newest bytes, and decides when it expires. Only
+//! appending may change it: otherwise each restart would extend the retention.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use cfgserver_model::{DurationMs, Timestamp};
@@ -21,7 +25,7 @@ use cfgserver_state::keepers::{ReplicationIds, StreamExtent};
 
 const IDS: &str = "history.json";
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// Maximum age of the active segment. It is then rotated, so that old data can expire.
+/// A segment has the bytes of only one such period since the epoch, so that old data can expire.
 const FILE_MS_MAX: DurationMs = 4 * 3_600_000;
 const HEADER_BYTES: usize = 16;
 const BLOCK_BYTES_MAX: usize = 256 << 10;
@@ -31,6 +35,43 @@ const MARK_EVERY_BYTES: u64 = 1 << 20;
 /// Whether this directory contains a replication history.
 pub(super) fn exists_in(folder: &Path) -> bool {
     folder.join(IDS).is_file()
+}
+
+/// Returns the first offsets of the segments in this directory, in order.
+fn list_segments(folder: &Path) -> io::Result<Vec<u64>> {
+    let mut names: Vec<u64> = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        names.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+fn segment_path(folder: &Path, first: u64) -> PathBuf {
+    folder.join(format!("{first:020}"))
+}
+
+pub(super) fn modified_at(metadata: &fs::Metadata) -> io::Result<Timestamp> {
+    let since_epoch = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(Timestamp(since_epoch.as_millis() as u64))
+}
+
+/// Sets a file's modification time. A file system that refuses keeps its own, so that is no error.
+pub(super) fn set_modified_at(file: &File, at: Timestamp) {
+    _ = file.set_modified(UNIX_EPOCH + Duration::from_millis(at.0));
+}
+
+/// Removes the first segments of a log that is not open, as far as they were written before
+/// `limit`. Returns whether any segment remains.
+pub(super) fn expire_closed(folder: &Path, limit: Timestamp) -> io::Result<bool> {
+    for first in list_segments(folder)? {
+        let path = segment_path(folder, first);
+        if modified_at(&fs::metadata(&path)?)? >= limit {
+            return Ok(true);
+        }
+        remove(&path)?;
+    }
+    Ok(false)
 }
 
 /// One group's replication history on disk, as segment files of checksummed blocks.
@@ -49,7 +90,8 @@ pub(super) struct SegmentLog {
 struct Segment {
     first: u64,
     bytes: u64,
-    begun_at: Timestamp,
+    /// When the newest bytes were appended.
+    written_at: Timestamp,
     /// Sparse index of (replication offset, file position) for blocks, in order.
     marks: Vec<(u64, u64)>,
 }
@@ -79,17 +121,13 @@ impl SegmentLog {
             next: 0,
             read_to: None,
         };
-        let mut names: Vec<u64> = Vec::new();
-        for entry in fs::read_dir(folder)? {
-            names.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
-        }
-        names.sort_unstable();
-        for first in names {
-            let bytes = fs::metadata(log.path(first))?.len();
+        for first in list_segments(folder)? {
+            let metadata = fs::metadata(log.path(first))?;
             log.files.push_back(Segment {
                 first,
-                bytes,
-                begun_at: now,
+                bytes: metadata.len(),
+                // A clock that was ahead must not keep the data until that time.
+                written_at: modified_at(&metadata)?.min(now),
                 marks: Vec::new(),
             });
         }
@@ -108,7 +146,7 @@ impl SegmentLog {
     }
 
     fn path(&self, first: u64) -> PathBuf {
-        self.folder.join(format!("{first:020}"))
+        segment_path(&self.folder, first)
     }
 
     /// Truncates the newest segment after its last valid block. Returns the next offset.
@@ -125,14 +163,15 @@ impl SegmentLog {
 
     /// Truncates the newest segment at this file position.
     fn shorten(&mut self, position: u64) -> io::Result<()> {
-        let Some(path) = self.files.back().map(|file| self.path(file.first)) else {
+        let Some(newest) = self.files.back_mut() else {
             return Ok(());
         };
-        OpenOptions::new().write(true).open(path)?.set_len(position)?;
-        if let Some(newest) = self.files.back_mut() {
-            newest.bytes = position;
-            newest.marks.retain(|(_, at)| *at < position);
-        }
+        let path = segment_path(&self.folder, newest.first);
+        let file = OpenOptions::new().write(true).open(path)?;
+        file.set_len(position)?;
+        set_modified_at(&file, newest.written_at);
+        newest.bytes = position;
+        newest.marks.retain(|(_, at)| *at < position);
         Ok(())
     }
 
@@ -165,36 +204,54 @@ impl SegmentLog {
         let mut parts = parts.iter().flat_map(|part| part.chunks(BLOCK_BYTES_MAX)).peekable();
         while parts.peek().is_some() {
             let is_full = |file: &Segment| {
-                let is_old = now.0.saturating_sub(file.begun_at.0) >= FILE_MS_MAX;
+                let is_old = now.0 / FILE_MS_MAX != file.written_at.0 / FILE_MS_MAX;
                 file.bytes >= FILE_BYTES_MAX || (is_old && file.bytes > 0)
             };
             if self.files.back().is_none_or(is_full) {
-                self.files.push_back(Segment {
-                    first: self.next,
-                    bytes: 0,
-                    begun_at: now,
-                    marks: Vec::new(),
-                });
+                self.begin_segment(now)?;
             }
             let mut block = Vec::new();
             while let Some(part) = parts.next_if(|part| block.len() + part.len() <= BLOCK_BYTES_MAX) {
                 block.extend_from_slice(part);
             }
-            self.write_block(self.next, &block)?;
+            self.write_block(self.next, &block, now)?;
             self.next += block.len() as u64;
         }
         Ok(self.next)
     }
 
-    fn write_block(&mut self, offset: u64, block: &[u8]) -> io::Result<()> {
+    fn begin_segment(&mut self, now: Timestamp) -> io::Result<()> {
+        set_modified_at(&self.open_to_append(self.next)?, now);
+        self.files.push_back(Segment {
+            first: self.next,
+            bytes: 0,
+            written_at: now,
+            marks: Vec::new(),
+        });
+        Ok(())
+    }
+
+    /// Begins a new segment if the newest one was last written before `limit`, so that it can expire
+    /// although nothing arrives any more.
+    pub(super) fn rotate_if_idle(&mut self, limit: Timestamp, now: Timestamp) -> io::Result<()> {
+        let is_idle = |file: &Segment| file.bytes > 0 && file.written_at < limit;
+        if self.files.back().is_some_and(is_idle) {
+            self.begin_segment(now)?;
+        }
+        Ok(())
+    }
+
+    fn open_to_append(&self, first: u64) -> io::Result<File> {
+        let path = self.path(first);
+        OpenOptions::new().create(true).append(true).mode(0o600).open(path)
+    }
+
+    /// Appends a block whose bytes have arrived at `written_at`.
+    fn write_block(&mut self, offset: u64, block: &[u8], written_at: Timestamp) -> io::Result<()> {
         let Some(first) = self.files.back().map(|file| file.first) else {
             return Ok(());
         };
-        let mut file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(self.path(first))?;
+        let mut file = self.open_to_append(first)?;
         let written = file.write_all(&[&header(offset, block), block].concat());
         let Some(known) = self.files.back_mut() else {
             return Ok(());
@@ -202,8 +259,11 @@ impl SegmentLog {
         if let Err(error) = written {
             // Half a block would hide the next ones.
             file.set_len(known.bytes)?;
+            set_modified_at(&file, known.written_at);
             return Err(error);
         }
+        set_modified_at(&file, written_at);
+        known.written_at = written_at;
         if known
             .marks
             .last()
@@ -241,8 +301,8 @@ impl SegmentLog {
         self.read_to = None;
         self.shorten(place.position)?;
         let kept = (next - place.offset) as usize;
-        if kept > 0 {
-            self.write_block(place.offset, &block[..kept.min(block.len())])?;
+        if let Some(newest) = self.files.back().filter(|_| kept > 0) {
+            self.write_block(place.offset, &block[..kept.min(block.len())], newest.written_at)?;
         }
         Ok(())
     }
@@ -312,10 +372,9 @@ impl SegmentLog {
         Ok(self.files.front().map(|file| file.first))
     }
 
-    /// Returns when the oldest segment was last written, or when the log was opened if that is
-    /// later; `None` if it is the only segment.
+    /// Returns when the oldest segment was last written; `None` if it is the only segment.
     pub(super) fn oldest(&self) -> Option<Timestamp> {
-        self.files.get(1).map(|file| file.begun_at)
+        self.files.get(1).map(|_| self.files[0].written_at)
     }
 }
 

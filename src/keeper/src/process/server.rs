@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -204,12 +203,12 @@ pub(super) struct StreamStart {
 
 /// Returns how long to delay the stream for a replica that requests offset `from`.
 fn pause_of(kept: &HostedGroup, from: u64) -> Duration {
+    let lacks = kept.history().extent().next.saturating_sub(from);
     let group = kept.desired.borrow();
     let elsewhere = group
         .instances
         .iter()
         .filter(|address| !group.sources.contains(address));
-    let lacks = kept.history().extent().next.saturating_sub(from);
     match elsewhere.count() > 1 && lacks > AWAY_BYTES {
         true => RECONNECT_GRACE,
         false => Duration::ZERO,
@@ -282,10 +281,8 @@ async fn synchronise(
         },
     };
     info!(target: "cfgserver::keeper", group = %kept.name, replica = %address, from = begin.from, "forwarding the replication stream");
-    kept.replicas.fetch_add(1, Ordering::Relaxed);
-    let ended = pass_on(&kept, stream, begin).await;
-    kept.replicas.fetch_sub(1, Ordering::Relaxed);
-    ended
+    let _counted = kept.count_replica();
+    pass_on(&kept, stream, begin).await
 }
 
 /// Serves the stream to a relay. Unlike a replica, a relay never gets a full resync and sends no
@@ -297,10 +294,8 @@ async fn serve_relay(
     group: &str,
     (id, from): (&str, u64),
 ) -> std::io::Result<()> {
-    let kept = lock(&keeper.groups)
-        .named(group)
-        .filter(|kept| kept.desired.borrow().is_joined);
-    let Some(kept) = kept else {
+    let kept = lock(&keeper.groups).named(group);
+    let Some(kept) = kept.filter(|kept| kept.desired.borrow().is_joined) else {
         return refuse(&mut stream, &format!("it does not follow {group} as a joined group")).await;
     };
     if kept.desired.borrow().login.tls && !stream.is_encrypted() {
@@ -377,18 +372,16 @@ async fn pass_on(kept: &HostedGroup, mut stream: Stream, begin: StreamStart) -> 
             while let Some(request) = decoder.decode(&mut input).map_err(std::io::Error::other)? {
                 if let Some(offset) = acknowledgement(&request.0) {
                     loaded.notify_one();
-                    kept.acknowledged.record(session, generation, offset);
+                    session.record(generation, offset);
                 }
             }
         }
         Ok(())
     };
-    let ended = tokio::select! {
+    tokio::select! {
         ended = sending => ended,
         ended = hearing => ended,
-    };
-    kept.acknowledged.end_session(session);
-    ended
+    }
 }
 
 /// The offset in `REPLCONF ACK offset ...`.

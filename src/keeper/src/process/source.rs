@@ -109,6 +109,17 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
                 break;
             }
         }
+        if kept.is_receiving() {
+            // A new assignment has ended a working stream. The status stays until the next attempt,
+            // because the nodes would move the replicas away from a keeper that receives nothing.
+            failures = 0;
+            if group.sources.is_empty() {
+                kept.set_source(UpstreamStatus {
+                    idle_since: Some(clock.now()),
+                    ..UpstreamStatus::default()
+                });
+            }
+        }
         if failures == ROUNDS_BEFORE_NEW_HISTORY {
             let fault = if faults.is_empty() {
                 "no instance is known".to_owned()
@@ -366,7 +377,7 @@ pub(super) const COUNTS_KEEPER_MESSAGE: &str = "it has min-replicas-to-write, an
 /// `min-replicas-to-write`.
 pub(super) async fn monitor_primary(kept: &HostedGroup, target: &InstanceTarget, followed: &PolledPrimaries) {
     let _counted = Arc::downgrade(&followed.0);
-    kept.acknowledged.set_stopping(false);
+    let mut stopping = None;
     let (mut link, mut asked) = (None, kept.acknowledged.getack_offset.subscribe());
     let mut may_end_failover = true;
     let look = tokio::time::sleep(followed.pause());
@@ -397,7 +408,7 @@ pub(super) async fn monitor_primary(kept: &HostedGroup, target: &InstanceTarget,
         }
         if primary.is_stopping {
             info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "the primary is shutting down");
-            kept.acknowledged.set_stopping(true);
+            stopping.get_or_insert_with(|| kept.acknowledged.mark_stopping());
         }
         if primary.awaits_keeper && may_end_failover {
             match call(&mut link, target, ["FAILOVER", "ABORT"]).await {

@@ -72,6 +72,8 @@ impl KeyScanner<'_> {
         }
         let mut rest_ms = FIRST_COMPARE_DELAY_MS;
         loop {
+            // A comparison that a new order has interrupted leaves its suspects behind.
+            lock(&self.shared.relay).watch(Vec::new());
             let done = lock(self.session.account).compared_order();
             _ = tokio::time::timeout(
                 Duration::from_millis(rest_ms),

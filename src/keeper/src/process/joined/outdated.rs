@@ -7,7 +7,6 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::UNIX_EPOCH;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_io::lock;
@@ -15,6 +14,7 @@ use cfgserver_model::resp::encode_request;
 use cfgserver_model::{DAY_MS, GroupName, Timestamp};
 use cfgserver_state::keepers::SupersededWrites;
 
+use super::super::log::modified_at;
 use super::super::{Keeper, folder_of};
 use super::account::PairStats;
 use super::streams::CommandSplitter;
@@ -92,12 +92,11 @@ pub(super) fn list(folder: &Path) -> io::Result<SavedFiles> {
         let name = entry.file_name().to_string_lossy().into_owned();
         // Another relay may have removed an old file meanwhile.
         if let ([group, date, ENDING], Ok(metadata)) = (Vec::from_iter(name.split('.')).as_slice(), entry.metadata()) {
-            let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
             files.entry((*group).to_owned()).or_default().push(SavedFile {
                 path: entry.path(),
                 date: (*date).to_owned(),
                 bytes: metadata.len(),
-                at: Timestamp(modified.as_millis() as u64),
+                at: modified_at(&metadata)?,
             });
         }
     }

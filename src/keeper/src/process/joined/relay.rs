@@ -496,17 +496,18 @@ impl RelayLoop<'_> {
         keeper.check_heard()?;
         self.decider.check(now)?;
         self.follower.check(now)?;
-        let (wanted, mut relay) = (wanted.borrow(), lock(&self.shared.relay));
+        let RelayPair { decider, big, .. } = *wanted.borrow();
+        let mut relay = lock(&self.shared.relay);
         if relay.unsettled_keys() > 0 {
             self.shared.member_scan.notify_one();
         }
-        relay.set_handover(wanted.decider != self.place);
+        relay.set_handover(decider != self.place);
         let refusal = [&self.decider, &self.follower]
             .into_iter()
             .find_map(|side| Some(side.refusal.as_ref()?.0.clone()));
         let regions = [self.place, 1 - self.place].map(|place| pair.sides[place].region.as_str());
         let mut account = lock(account);
-        account.forward_big_key_request(wanted.big, &mut self.big, &mut relay);
+        account.forward_big_key_request(big, &mut self.big, &mut relay);
         account.add_counters(&relay.take_counts(), &pair.server, regions, keeper.clock.wall());
         account.record_running(&relay, self.place, &pair.server, self.no_copies.as_deref());
         let clocks = [&self.decider.claimed, &self.follower.claimed].map(|side| {

@@ -100,7 +100,7 @@ fn old_files_go_and_long_ones_are_found_in() {
     }
     assert_eq!(log.files.len(), 3);
     assert_eq!(log.read(101 + (5 << 20)).unwrap().len() % BLOCK_BYTES_MAX, 0);
-    assert_eq!(log.oldest(), Some(Timestamp(NOW.0 + FILE_MS_MAX)));
+    assert_eq!(log.oldest(), Some(NOW));
     assert_eq!(log.remove_oldest().unwrap(), Some(101 + (3 << 20)));
     assert_eq!(read(&mut log, 101), "invalid data");
     log.remove_oldest().unwrap();
