@@ -29,8 +29,8 @@ async fn a_frozen_primary_is_down_after_down_after_and_up_when_it_goes_on_timed(
     world.wait_up(server.address).await;
     server.freeze();
     let seen = world.wait_down(server.address).await;
-    let silence_ms = world.down_since(server.address).since(seen.ok_reply_at);
-    assert!(silence_ms >= 1_000, "down after {silence_ms} ms of silence");
+    let silence_ms = world.down_since(server.address).since(seen.ping_sent_at.unwrap());
+    assert!(silence_ms >= 1_000, "down {silence_ms} ms after the unanswered PING");
     bench_limit(
         "the detection",
         Duration::from_millis(silence_ms),

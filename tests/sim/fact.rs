@@ -127,8 +127,8 @@ pub(crate) enum Fact {
     Silent {
         node: NodeId,
         address: Address,
-        /// When an acceptable answer came last, or the watch began.
-        heard_at: u64,
+        /// When the first PING or connection attempt without a reply left the node.
+        asked_at: u64,
         down_after_ms: u64,
         /// For how long since then the node itself stood still.
         stalled_ms: u64,

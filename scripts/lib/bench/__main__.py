@@ -30,9 +30,9 @@ from scene import Baseline, Cfgserver, Sentinel, say
 
 SECTIONS = {"lookups": lookups.measure, "lists": lookups.lists, "fanout": fanout.measure, "limits": limits.measure,
             "pools": pools.measure, "fleet-file": fleet_file.measure, "monitoring": monitoring.measure,
-            "rest": at_rest.measure, "storm": storm.measure, "writes": raft.writes, "leader-loss": raft.leader_loss,
-            "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure, "joined": regions.measure_joined,
-            "proxy": proxy.measure, "forward": forward.measure}
+            "rest": at_rest.measure, "storm": storm.measure, "pauses": storm.pauses, "writes": raft.writes,
+            "leader-loss": raft.leader_loss, "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure,
+            "joined": regions.measure_joined, "proxy": proxy.measure, "forward": forward.measure}
 # Factors for counts and durations with --quick and --smoke.
 QUICK, SMOKE = 0.2, 0.005
 
@@ -53,7 +53,7 @@ def arguments():
                         help="fleet sizes for rest (default 1,1000; 5000 needs 20,000 file descriptors per process), "
                         "and for regions and joined (default 200, of real Redis servers)")
     parser.add_argument("--storm-groups", type=sizes, default=None, metavar="N,N",
-                        help="fleet sizes for storm (default 1,50,200,1000)")
+                        help="fleet sizes for storm and pauses (default 1,50,200,1000)")
     parser.add_argument("--deeds", dest="actions", type=actions, default=storm.ACTIONS, metavar="ACTION,ACTION",
                         help="kinds of failover in a storm (default kill,hang,planned)")
     parser.add_argument("--runs", type=int, default=None, help="number of measurements of each rate (default 3)")

@@ -1,11 +1,12 @@
-"""Measures failovers of many groups at once: killed, hung or planned."""
+"""Measures failovers of many groups at once: killed, hung or planned; and pauses that must cause none."""
 
+import random
 import select
 import statistics
 import time
 
 from processes import wait_until
-from resp import Closed, Connection, try_call
+from resp import Closed, Connection, call, fields
 from scene import Scene, name_of, say
 
 DOWN_AFTER_MS = 3_000
@@ -13,6 +14,8 @@ LIMIT_SECONDS = 150
 HEALTHY_SECONDS = 60
 # Both systems request INFO every ten seconds. After this time they know the present offsets of their replicas.
 SETTLE_SECONDS = 10
+PAUSE_SECONDS = 0.99 * DOWN_AFTER_MS / 1000
+PAUSES = 10
 ACTIONS = ["kill", "hang", "planned"]
 
 
@@ -29,6 +32,29 @@ def measure(planes, given, results):
                 with Scene(plane, groups, DOWN_AFTER_MS, given.start_limit_s) as scene:
                     time.sleep(given.scaled(SETTLE_SECONDS))
                     keep(results, scene, "all, kill", storm(scene, range(groups), "kill"))
+
+
+def pauses(planes, given, results):
+    """Hangs all primaries at once, several times, for a little less than down-after."""
+    for groups in given.storm_groups:
+        for plane in planes:
+            with Scene(plane, groups, DOWN_AFTER_MS, given.start_limit_s) as scene:
+                time.sleep(given.scaled(SETTLE_SECONDS))
+                longest_ms = max(pause(scene) for _ in range(given.scaled(PAUSES)))
+                entries = map(fields, call(scene.plane.ports[0], "SENTINEL", "MASTERS", timeout=30))
+                replaced = sum(entry["config-epoch"] != "0" for entry in entries)
+                keep(results, scene, "pauses", {"longest ms": longest_ms, "groups failed over": replaced})
+
+
+def pause(scene):
+    """Returns an upper bound of the pause in milliseconds, after a failover would have had time to happen."""
+    started = time.monotonic()
+    scene.fleet.command("HANG", "PRIMARIES")
+    time.sleep(max(0, started + PAUSE_SECONDS - time.monotonic()))
+    scene.fleet.command("REVIVE", "PRIMARIES")
+    paused_ms = round((time.monotonic() - started) * 1000, 1)
+    time.sleep(1 + random.random())
+    return paused_ms
 
 
 def plan(groups, given):

@@ -11,7 +11,7 @@ class Row:
 
 
 ROWS = [
-    Row("primary killed, until +switch-master at the first node", "killed", "first", 1100),
+    Row("primary killed, until +switch-master at the first node", "killed", "first", 1050),
     Row("primary hung, until +switch-master at the first node", "hung", "first", 1150),
     Row("planned under a writer, until +switch-master", "planned", "first", 50),
     Row("50 groups at once, until the last switch", "many", "last", 1500),

@@ -1,4 +1,4 @@
-//! A node judges an instance Down only after a full window of silence in which it was awake itself.
+//! A node judges an instance Down only after a probe has gone unanswered for down-after, while the node was awake itself.
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -18,7 +18,7 @@ impl Invariant for Window {
         let Fact::Silent {
             node,
             address,
-            heard_at,
+            asked_at,
             down_after_ms,
             stalled_ms,
         } = fact
@@ -27,7 +27,7 @@ impl Invariant for Window {
         };
         scene.judges(self.name());
         let stalled_ms = stalled_ms.saturating_sub(UNNOTICED_MS);
-        let awake_ms = (scene.now() - heard_at).saturating_sub(stalled_ms);
+        let awake_ms = (scene.now() - asked_at).saturating_sub(stalled_ms);
         if awake_ms < *down_after_ms {
             return Err(format!(
                 "node {node} judged {address} after {awake_ms} ms of {down_after_ms}"

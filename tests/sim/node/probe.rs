@@ -23,6 +23,8 @@ pub(super) struct Probe {
     /// `None` until it begins.
     real: Option<InstanceProbe>,
     connections: [Option<Connection>; 2],
+    /// When the first PING or connection attempt since the last reply to a PING left the node.
+    asked_at: Option<u64>,
     /// When it wants its next turn, and when it is woken.
     wake_at: u64,
     woken_at: Option<u64>,
@@ -84,6 +86,7 @@ impl Probe {
 
     fn connect(&mut self, core: &mut Core, slot: ConnectionSlot, limit_ms: u64) {
         self.close(core, slot);
+        self.asked_at.get_or_insert(core.now);
         let attempt = core.serial();
         self.connections[slot as usize] = Some(Connection {
             attempt,
@@ -105,6 +108,9 @@ impl Probe {
 
     fn send(&mut self, core: &mut Core, slot: ConnectionSlot, request: ProbeRequest) {
         let (Owner { node, life }, (group, address)) = (self.owner, self.place);
+        if request == ProbeRequest::Ping {
+            self.asked_at.get_or_insert(core.now);
+        }
         let Some(connection) = &mut self.connections[slot as usize] else {
             return;
         };
@@ -160,6 +166,7 @@ impl Node {
             place: (id, address),
             real: None,
             connections: [None; 2],
+            asked_at: None,
             wake_at: at,
             woken_at: None,
         };
@@ -247,6 +254,9 @@ impl Node {
             ProbeAnswer::Ping(PingReply::Busy) => Reply::error("LOADING Redis is loading the dataset in memory"),
             ProbeAnswer::Ping(_) => Reply::Simple("PONG".into()),
         };
+        if let Some(probe) = self.probes.get((id, address)) {
+            probe.asked_at = None;
+        }
         self.probe_turn(
             core,
             (id, address),
@@ -382,17 +392,15 @@ impl Node {
         let Some(detector) = probe.and_then(|probe| probe.real.as_ref()).map(InstanceProbe::detector) else {
             return;
         };
-        let seen = self.seen.0.get(&place.0).and_then(|seen| seen.get(&place.1));
-        let watched_since = seen.map_or(core.now, |seen| seen.watched_since.0);
-        let heard_at = detector.ok_at().map_or(watched_since, |at| at.0);
+        let asked_at = probe.and_then(|probe| probe.asked_at).unwrap_or(core.now);
         let down_at = self.judged_down.get(&place).copied().unwrap_or_default();
         core.fact(Fact::Silent {
             node: self.id,
             address: place.1,
-            heard_at,
+            asked_at,
             down_after_ms: detector.rules().down_after_ms,
             // A verdict that stands is not excused, and under other settings its silence counts on.
-            stalled_ms: self.stalls.since(heard_at.max(down_at)),
+            stalled_ms: self.stalls.since(asked_at.max(down_at)),
         });
     }
 }

@@ -7,6 +7,9 @@
 //! An instance is Down while at least one [`DownCause`] holds; otherwise it is Up after its first
 //! acceptable reply. A node that cannot open connections for a local reason reaches no Down
 //! verdict.
+//!
+//! As in Sentinel, down-after counts from the first probe without an acceptable reply, never from the last reply. So the PING
+//! interval affects how late an instance is Down, but cannot make it Down early.
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, RunId, Verdict};
@@ -20,6 +23,8 @@ const PERIOD_MAX_MS: DurationMs = 1_000;
 const CALM_MAX_MS: DurationMs = 3_000;
 /// Number of PINGs per down-after period, unless the minimum interval allows fewer.
 const PINGS_IN_DOWN_AFTER: DurationMs = 10;
+/// The last probe of a failing instance is sent this fraction of down-after before the verdict.
+const LAST_PROBE_DIVISOR: DurationMs = 100;
 /// Minimum PING interval for a replica at [`ProbeLevel::Sparse`].
 const SPARSE_REPLICA_MS: DurationMs = 2_000;
 /// Time beyond down-after for which an instance recorded as primary may report `role:slave`. INFO is read once a
@@ -42,7 +47,7 @@ const LOCKED_MS_MIN: DurationMs = 2 * PERIOD_MAX_MS;
 pub struct DetectorRules {
     /// The instance's role in the replicated state.
     pub recorded_role: Role,
-    /// Time without an acceptable reply after which the instance is Down.
+    /// How long a probe may go without an acceptable reply before the instance is Down.
     pub down_after_ms: DurationMs,
     /// Refused connections for this long make the instance Down; 0 turns that off.
     pub refused_after_ms: DurationMs,
@@ -124,10 +129,8 @@ pub struct FailureDetector {
     verdict: Verdict,
     /// Last acceptable reply.
     ok_at: Option<Instant>,
-    /// Start of the time that counts towards down-after.
-    silent_from: Instant,
-    /// A PING was sent or a connection attempted since the last acceptable reply.
-    asked: bool,
+    /// Present if a PING was sent or a connection attempted since the last acceptable reply.
+    silence: Option<Silence>,
     refused: Option<Streak>,
     /// Since when a local error has kept this node from opening connections.
     unable_since: Option<Instant>,
@@ -141,6 +144,17 @@ pub struct FailureDetector {
     process: Option<(RunId, u64)>,
     role: Role,
     role_since: Instant,
+}
+
+/// The wait for an acceptable reply.
+#[derive(Clone, Copy, Debug)]
+struct Silence {
+    /// When the first probe was sent, moved forward by this node's stalls.
+    from: Instant,
+    /// The earliest time for a verdict: see [`FailureDetector::on_turn`].
+    not_before: Instant,
+    /// Whether down-after had passed in an earlier turn.
+    has_run_out: bool,
 }
 
 /// An uninterrupted run of the same observation.
@@ -183,33 +197,16 @@ impl DetectorRules {
         // A ceiling below a second is an operator's setting, and holds at every probe level.
         if slowest < PERIOD_MAX_MS { slowest } else { rarely_ms }
     }
-
-    /// Returns how long after its last reply the silence of a primary begins to count. At
-    /// [`ProbeLevel::Sparse`] that reply is older, on average by this much, and a pause would be taken
-    /// for an outage sooner.
-    fn grace_ms(&self) -> DurationMs {
-        match (self.recorded_role, self.level) {
-            (Role::Primary, ProbeLevel::Sparse) => {
-                let calm = Self {
-                    level: ProbeLevel::Calm,
-                    ..*self
-                };
-                (self.period_ms() - calm.period_ms()) / 2
-            }
-            _ => 0,
-        }
-    }
 }
 
 impl FailureDetector {
-    /// Creates a detector that has had no reply yet; down-after counts from `now`.
+    /// Creates a detector that has had no reply yet.
     pub fn new(rules: DetectorRules, now: Instant) -> Self {
         Self {
             rules,
             verdict: Verdict::Unknown,
             ok_at: None,
-            silent_from: now,
-            asked: false,
+            silence: None,
             refused: None,
             unable_since: None,
             out_of_sight: false,
@@ -226,35 +223,39 @@ impl FailureDetector {
         &self.rules
     }
 
-    /// Replaces the rules. If no PING was due under the old rules, the silence until now does not count under the new
-    /// ones: a replica that is promoted must not be Down before its first PING as a primary.
-    pub fn configure(&mut self, rules: DetectorRules, now: Instant) {
-        if rules == self.rules {
-            return;
-        }
+    /// Replaces the rules. A new down-after also applies to a probe that is already unanswered.
+    pub fn configure(&mut self, rules: DetectorRules) {
         if rules.recorded_role != self.rules.recorded_role {
             self.wrong_role = None;
             self.rebooted_at = None;
-        }
-        let other_limit =
-            (rules.recorded_role, rules.down_after_ms) != (self.rules.recorded_role, self.rules.down_after_ms);
-        let comes_closer = self.rules.level == ProbeLevel::Remote && rules.level != ProbeLevel::Remote;
-        if !self.asked && (comes_closer || (other_limit && !self.verdict.is_down())) {
-            self.silent_from = self.silent_from.max(now);
         }
         self.rules = rules;
     }
 
     /// Records that a PING was sent or a connection attempt started.
     pub fn on_probe_sent(&mut self, now: Instant) {
-        if !self.asked {
-            self.silent_from = match self.is_asked_rarely() {
-                // With minutes between two PINGs, silence counts from the PING, not from the last reply.
-                true => now,
-                false => self.silent_from.min(now),
-            };
+        self.silence.get_or_insert(Silence {
+            from: now,
+            not_before: now,
+            has_run_out: false,
+        });
+    }
+
+    /// Records that the probe runs, `late_ms` after it was due.
+    ///
+    /// After a pause of this node, even one too short for a stall, timers can fire before the replies that arrived meanwhile
+    /// are read. So the verdict never falls in the turn in which down-after runs out, and a late turn postpones it by its
+    /// lateness. Later turns do not, or an overloaded node would never vote.
+    pub fn on_turn(&mut self, late_ms: DurationMs, now: Instant) {
+        let down_after_ms = self.rules.down_after_ms;
+        if let Some(silence) = &mut self.silence
+            && !silence.has_run_out
+            && !self.verdict.is_down()
+        {
+            let reading_ms = late_ms.min(down_after_ms / 2).max(1);
+            silence.not_before = silence.not_before.max(now.plus(reading_ms));
+            silence.has_run_out = now.since(silence.from) >= down_after_ms;
         }
-        self.asked = true;
     }
 
     /// Records a reply to PING.
@@ -268,8 +269,7 @@ impl FailureDetector {
         if matches!(answer, PingReply::Pong | PingReply::Busy) {
             self.ok_at = Some(now);
             self.out_of_sight = false;
-            self.silent_from = now.plus(self.rules.grace_ms());
-            self.asked = false;
+            self.silence = None;
         }
     }
 
@@ -326,11 +326,11 @@ impl FailureDetector {
         }
         if self.verdict.is_down() {
             if !matches!(self.cause(stall.from), Some(DownCause::Silence | DownCause::Locked)) {
-                self.silent_from = stall.discount(self.silent_from);
+                self.discount_silence(stall);
             }
             return;
         }
-        self.silent_from = stall.discount(self.silent_from);
+        self.discount_silence(stall);
         self.rebooted_at = self.rebooted_at.map(|at| stall.discount(at));
         for streak in [&mut self.refused, &mut self.wrong_role].into_iter().flatten() {
             streak.first = stall.discount(streak.first);
@@ -364,7 +364,7 @@ impl FailureDetector {
         let loading = self.rebooted_at.filter(|_| self.reboot_counts());
         let refusing = self.refused.filter(|_| rules.refused_after_ms > 0);
         let role_limit_ms = rules.down_after_ms.saturating_add(ROLE_GRACE_MS);
-        let silent = holds(self.silence(), rules.down_after_ms);
+        let silent = self.silence_ends().is_some_and(|end| now >= end);
         if silent && !self.is_locked(now) {
             Some(DownCause::Silence)
         } else if refusing.is_some_and(|streak| streak.length_ms() >= rules.refused_after_ms) {
@@ -394,18 +394,18 @@ impl FailureDetector {
     /// Whether half of down-after has passed without an acceptable reply. A second connection is
     /// then tried before the verdict, because the first one may be broken.
     pub fn wants_second_connection(&self, now: Instant) -> bool {
-        self.silence()
-            .is_some_and(|from| now.since(from) >= self.rules.down_after_ms / 2)
+        self.silence
+            .is_some_and(|silence| now.since(silence.from) >= self.rules.down_after_ms / 2)
     }
 
     /// The next time after `now` at which the verdict or [`FailureDetector::wants_second_connection`] changes if no
     /// reply arrives.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        let silence = self.silence();
         let loading = self.rebooted_at.filter(|_| self.reboot_counts());
         let moments = [
-            silence.map(|from| from.plus(self.rules.down_after_ms / 2)),
-            silence.map(|from| from.plus(self.rules.down_after_ms)),
+            self.silence
+                .map(|silence| silence.from.plus(self.rules.down_after_ms / 2)),
+            self.silence_ends(),
             loading.map(|from| from.plus(self.rules.reboot_down_after_ms)),
             self.locked_at.map(|at| at.plus(self.locked_for_ms())),
         ];
@@ -418,6 +418,14 @@ impl FailureDetector {
         let streak = self.refused.filter(|_| self.rules.refused_after_ms > 0)?;
         let due = streak.first.plus(self.rules.refused_after_ms);
         (streak.last < due).then_some(due)
+    }
+
+    /// Returns when to probe for the last time before the verdict. An instance that refused or rejected the previous probe may
+    /// have recovered since, and cannot say so unasked.
+    pub fn last_probe_due(&self) -> Option<Instant> {
+        let silence = self.silence.filter(|_| self.locked_at.is_none())?;
+        let down_after_ms = self.rules.down_after_ms;
+        Some(silence.from.plus(down_after_ms - down_after_ms / LAST_PROBE_DIVISOR))
     }
 
     /// Whether the instance reports `role:slave` although it is recorded as primary. INFO is then read every second.
@@ -440,15 +448,17 @@ impl FailureDetector {
         self.role_since
     }
 
-    /// Returns the start of the current silence, or `None` if a rarely probed instance has no probe
-    /// outstanding.
-    fn silence(&self) -> Option<Instant> {
-        let counts = self.asked || !self.is_asked_rarely();
-        counts.then_some(self.silent_from)
+    /// Returns when the current silence makes the instance Down.
+    fn silence_ends(&self) -> Option<Instant> {
+        let silence = self.silence?;
+        Some(silence.from.plus(self.rules.down_after_ms).max(silence.not_before))
     }
 
-    fn is_asked_rarely(&self) -> bool {
-        self.rules.recorded_role == Role::Replica || self.rules.level == ProbeLevel::Remote
+    fn discount_silence(&mut self, stall: Stall) {
+        if let Some(silence) = &mut self.silence {
+            silence.from = stall.discount(silence.from);
+            silence.has_run_out = false;
+        }
     }
 
     fn reboot_counts(&self) -> bool {

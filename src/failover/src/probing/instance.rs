@@ -58,10 +58,14 @@ pub struct InstanceProbe {
     /// When to try a second connection again while one is wanted.
     second_at: Instant,
     ping_at: Instant,
+    /// When a PING was last due.
+    pinged_at: Instant,
     info_at: Instant,
     info_asked_at: Instant,
     /// When the last attempt to connect began.
     attempted_at: Instant,
+    /// When the next turn is due.
+    turn_at: Instant,
     stalls_seen: u64,
     /// The version of the client name that the connections have.
     named: u64,
@@ -173,9 +177,11 @@ impl InstanceProbe {
             connect_at: now,
             second_at: now,
             ping_at: now,
+            pinged_at: now,
             info_at: now,
             info_asked_at: now,
             attempted_at: now,
+            turn_at: now,
             stalls_seen: turn.health.stall_count(),
             named: turn.name_version,
         }
@@ -200,7 +206,8 @@ impl InstanceProbe {
             }
         }
         self.advance(before.as_ref(), turn);
-        self.wake_at(turn.now)
+        self.turn_at = self.wake_at(turn.now);
+        self.turn_at
     }
 
     pub fn address(&self) -> Address {
@@ -304,6 +311,7 @@ impl InstanceProbe {
             self.detector.discount_stall(stall);
         }
         self.apply_context(before, turn);
+        self.detector.on_turn(turn.now.since(self.turn_at), turn.now);
         self.info_at = self.info_at.min(self.info_due(turn));
         self.connect(turn);
         self.rename(turn);
@@ -360,16 +368,14 @@ impl InstanceProbe {
     /// Sends the PING and INFO requests that are due.
     fn ask(&mut self, turn: &mut ProbeTurn<'_>) {
         let now = turn.now;
-        if now >= self.ping_at {
+        if now >= self.ping_due() {
+            self.pinged_at = now;
             self.ping_at = self.phase.next(now, self.detector.rules().period_ms());
             for slot in [self.main, self.main.other()] {
-                if let Some(open) = self.connection(slot).open() {
-                    let answered = open.ping_sent_at.is_none();
-                    self.detector.on_probe_sent(now);
-                    // One at a time: what waits in an instance that hangs stays bounded.
-                    if answered {
-                        self.send(slot, ProbeRequest::Ping, turn);
-                    }
+                // One at a time: what waits in an instance that hangs stays bounded.
+                let open = self.connection(slot).open();
+                if open.is_some_and(|open| open.ping_sent_at.is_none()) {
+                    self.send(slot, ProbeRequest::Ping, turn);
                 }
             }
         }
@@ -393,6 +399,9 @@ impl InstanceProbe {
         if let Some(open) = self.connection(slot).open() {
             open.sent(request, turn.now);
             turn.actions.push(ProbeAction::Send(slot, request));
+            if request == ProbeRequest::Ping {
+                self.detector.on_probe_sent(turn.now);
+            }
         }
     }
 
@@ -461,16 +470,21 @@ impl InstanceProbe {
             ProbeConnection::Open(_) => Some(self.info_at),
         };
         let second = self.wants_second(now).then_some(self.second_at);
-        let moments = [Some(self.ping_at), main, second, self.detector.deadline(now)];
+        let moments = [Some(self.ping_due()), main, second, self.detector.deadline(now)];
         let wake = moments.into_iter().flatten().min().unwrap_or(self.ping_at);
         // Whatever is due already has been done by now: never spin.
         wake.max(now.plus(1))
     }
 
     fn connect_due(&self) -> Instant {
-        // An attempt at the moment when one more refusal means Down.
-        let due = self.detector.refused_due().filter(|due| *due > self.attempted_at);
-        due.map_or(self.connect_at, |due| due.min(self.connect_at))
+        let decisive = [self.detector.refused_due(), self.detector.last_probe_due()];
+        let pending = decisive.into_iter().flatten().filter(|due| *due > self.attempted_at);
+        pending.fold(self.connect_at, Instant::min)
+    }
+
+    fn ping_due(&self) -> Instant {
+        let last = self.detector.last_probe_due().filter(|due| *due > self.pinged_at);
+        last.map_or(self.ping_at, |due| due.min(self.ping_at))
     }
 
     fn wants_second(&self, now: Instant) -> bool {
@@ -666,7 +680,7 @@ impl InstanceProbe {
         }
         self.runtime_settings = turn.runtime_settings.clone();
         let rules = rules(&self.context.group, self.address, pace, turn);
-        self.detector.configure(rules, now);
+        self.detector.configure(rules);
         let requested = old.is_some_and(|old| self.context.wants_info_since(old));
         let now_alert = rules.level == ProbeLevel::Alert && before.level != ProbeLevel::Alert;
         if rules.recorded_role != before.recorded_role || now_alert {

@@ -16,10 +16,6 @@ const REPLICA: DetectorRules = DetectorRules {
     recorded_role: Role::Replica,
     ..RULES
 };
-const REMOTE: DetectorRules = DetectorRules {
-    level: ProbeLevel::Remote,
-    ..RULES
-};
 const UP: Option<Verdict> = Some(Verdict::Up);
 
 fn at(ms: u64) -> Instant {
@@ -39,6 +35,13 @@ fn up(rules: DetectorRules) -> FailureDetector {
     detector
 }
 
+/// Like [`up`], with the next PING sent at 100.
+fn asked(rules: DetectorRules) -> FailureDetector {
+    let mut detector = up(rules);
+    detector.on_probe_sent(at(100));
+    detector
+}
+
 fn facts(run_id: &str, role: &str) -> InstanceInfo {
     parse_info(format!("run_id:{run_id}\r\nrole:{role}\r\n").as_bytes()).unwrap()
 }
@@ -53,6 +56,7 @@ fn the_verdict_is_unknown_before_the_first_reply() {
 #[test]
 fn an_instance_that_never_answers_is_down_after_down_after() {
     let mut detector = FailureDetector::new(RULES, at(0));
+    detector.on_probe_sent(at(0));
     assert_eq!(detector.update_verdict(at(999)), None);
     assert_eq!(detector.update_verdict(at(1_000)), down(1_000));
     assert_eq!(detector.cause(at(1_000)), Some(DownCause::Silence));
@@ -60,7 +64,7 @@ fn an_instance_that_never_answers_is_down_after_down_after() {
 
 #[test]
 fn the_verdict_falls_at_down_after_to_the_millisecond_and_keeps_its_moment() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     detector.on_probe_sent(at(200));
     assert_eq!(detector.update_verdict(at(1_099)), None);
     assert_eq!(detector.deadline(at(200)), Some(at(600)));
@@ -73,8 +77,9 @@ fn the_verdict_falls_at_down_after_to_the_millisecond_and_keeps_its_moment() {
 
 #[test]
 fn loading_and_masterdown_count_like_pong() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     detector.on_ping_reply(PingReply::Busy, at(900));
+    detector.on_probe_sent(at(900));
     assert_eq!(detector.update_verdict(at(1_899)), None);
     assert_eq!(detector.ok_at(), Some(at(900)));
     assert_eq!(detector.update_verdict(at(1_900)), down(1_900));
@@ -82,7 +87,7 @@ fn loading_and_masterdown_count_like_pong() {
 
 #[test]
 fn other_replies_to_ping_do_not_count() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     for ms in [300, 600, 900] {
         detector.on_ping_reply(PingReply::Unacceptable, at(ms));
     }
@@ -94,7 +99,7 @@ fn other_replies_to_ping_do_not_count() {
 /// An instance that refuses the password is alive and may serve others, until it falls silent.
 #[test]
 fn a_refused_password_is_a_cause_of_its_own_until_the_instance_is_silent() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     let mut cause = None;
     for ms in [300, 1_300, 2_300, 3_300] {
         detector.on_ping_reply(PingReply::Locked, at(ms));
@@ -114,7 +119,7 @@ fn a_refused_password_is_a_cause_of_its_own_until_the_instance_is_silent() {
 
 #[test]
 fn refused_connections_outweigh_a_refused_password() {
-    let mut detector = up(DetectorRules {
+    let mut detector = asked(DetectorRules {
         refused_after_ms: 100,
         ..RULES
     });
@@ -126,7 +131,7 @@ fn refused_connections_outweigh_a_refused_password() {
 
 #[test]
 fn an_acceptable_reply_makes_the_instance_up_again() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     detector.update_verdict(at(1_100));
     detector.on_ping_reply(PingReply::Busy, at(1_300));
     assert_eq!(detector.update_verdict(at(1_300)), UP);
@@ -151,37 +156,6 @@ fn a_large_fleet_gets_half_as_many_of_the_frequent_pings() {
     };
     assert_eq!(periods(Role::Primary), [50, 200, 600, 1_000, 2_000, 3_000]);
     assert_eq!(periods(Role::Replica), [2_000, 2_000, 3_000, 3_000, 3_000, 3_000]);
-}
-
-/// Returns how long after a failure the primary is Down. It fails `age_ms` after a reply.
-fn detection_ms(rules: DetectorRules, age_ms: u64, closes_connection: bool) -> u64 {
-    let mut detector = up(rules);
-    let next_probe_ms = if closes_connection { age_ms } else { rules.period_ms() };
-    if closes_connection {
-        detector.configure(
-            DetectorRules {
-                level: ProbeLevel::Near,
-                ..rules
-            },
-            at(100 + age_ms),
-        );
-    }
-    detector.on_probe_sent(at(100 + next_probe_ms));
-    let is_down = |ms: &u64| detector.cause(at(100 + age_ms + ms)).is_some();
-    (0..).find(is_down).unwrap()
-}
-
-#[test]
-fn fewer_pings_detect_a_hang_equally_soon_on_average_and_a_crash_never_later() {
-    let times = |rules: DetectorRules, closes| {
-        let times = Vec::from_iter((0..=rules.period_ms()).map(|age_ms| detection_ms(rules, age_ms, closes)));
-        let mean = times.iter().sum::<u64>() / times.len() as u64;
-        (times[times.len() - 1], mean, times[0])
-    };
-    assert_eq!(times(RULES, false), (900, 950, 1_000));
-    assert_eq!(times(SPARSE, false), (850, 950, 1_050));
-    assert_eq!(times(RULES, true), (900, 950, 1_000));
-    assert_eq!(times(SPARSE, true), (850, 943, 1_000));
 }
 
 #[test]
@@ -238,27 +212,34 @@ fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
 }
 
 #[test]
-fn silence_of_a_replica_counts_from_the_ping() {
-    let mut detector = up(REPLICA);
-    assert_eq!(detector.update_verdict(at(1_200)), None);
-    assert_eq!(detector.deadline(at(1_200)), None);
-    detector.on_probe_sent(at(1_250));
-    detector.on_probe_sent(at(2_000));
-    assert_eq!(detector.update_verdict(at(2_249)), None);
-    assert_eq!(detector.update_verdict(at(2_250)), down(2_250));
+fn silence_counts_from_the_first_unanswered_probe() {
+    for rules in [RULES, SPARSE, REPLICA] {
+        let mut detector = up(rules);
+        assert_eq!(detector.update_verdict(at(1_200)), None);
+        assert_eq!(detector.deadline(at(1_200)), None);
+        detector.on_probe_sent(at(1_250));
+        detector.on_probe_sent(at(2_000));
+        assert_eq!(detector.last_probe_due(), Some(at(2_240)));
+        assert_eq!(detector.update_verdict(at(2_249)), None);
+        assert_eq!(detector.update_verdict(at(2_250)), down(2_250));
+    }
 }
 
 #[test]
-fn a_promoted_replica_gets_all_of_down_after_for_its_first_ping() {
-    let mut detector = up(REPLICA);
-    detector.configure(RULES, at(1_050));
-    assert_eq!(detector.update_verdict(at(2_049)), None);
-    assert_eq!(detector.update_verdict(at(2_050)), down(2_050));
+fn a_late_turn_postpones_the_verdict_once() {
+    for (late_ms, verdict_ms) in [(0, 1_101), (80, 1_180), (900, 1_600)] {
+        let mut detector = asked(RULES);
+        detector.on_turn(late_ms, at(1_100));
+        assert_eq!(detector.update_verdict(at(1_100)), None);
+        assert_eq!(detector.deadline(at(1_100)), Some(at(verdict_ms)));
+        detector.on_turn(300, at(verdict_ms + 300));
+        assert_eq!(detector.update_verdict(at(verdict_ms + 300)), down(verdict_ms + 300));
+    }
 }
 
 #[test]
 fn a_second_connection_is_wanted_at_half_of_down_after() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     assert!(!detector.wants_second_connection(at(599)));
     assert!(detector.wants_second_connection(at(600)));
     detector.on_ping_reply(PingReply::Pong, at(650));
@@ -274,22 +255,10 @@ fn a_shorter_down_after_counts_at_once_for_an_unanswered_ping() {
     let mut detector = up(long);
     detector.on_probe_sent(at(1_100));
     assert_eq!(detector.update_verdict(at(5_000)), None);
-    detector.configure(RULES, at(5_000));
+    detector.configure(RULES);
     assert_eq!(detector.update_verdict(at(5_000)), down(5_000));
-    detector.configure(long, at(6_000));
+    detector.configure(long);
     assert_eq!(detector.update_verdict(at(6_000)), UP);
-}
-
-#[test]
-fn a_shorter_down_after_leaves_time_to_reply_to_the_next_ping() {
-    let long = DetectorRules {
-        down_after_ms: 30_000,
-        ..RULES
-    };
-    let mut detector = up(long);
-    detector.configure(RULES, at(1_090));
-    assert_eq!(detector.update_verdict(at(1_100)), None);
-    assert_eq!(detector.deadline(at(1_100)), Some(at(1_590)));
 }
 
 const REFUSED: DetectorRules = DetectorRules {
@@ -332,7 +301,7 @@ fn refusals_far_apart_are_no_streak() {
 
 #[test]
 fn refused_connections_mean_nothing_when_that_is_off() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     for ms in [300, 600, 900] {
         detector.on_connection_refused(at(ms));
     }
@@ -402,7 +371,7 @@ fn a_changed_recorded_role_clears_the_wrong_role() {
     let mut detector = up(RULES);
     detector.on_info(&facts("a", "slave"), at(500));
     assert!(detector.reports_wrong_role());
-    detector.configure(REPLICA, at(600));
+    detector.configure(REPLICA);
     assert!(!detector.reports_wrong_role());
     detector.on_info(&facts("a", "slave"), at(700));
     assert!(!detector.reports_wrong_role());
@@ -427,7 +396,7 @@ fn the_first_info_is_compared_with_the_recorded_role() {
 #[test]
 fn a_stall_of_this_node_is_subtracted_from_the_silence() {
     let mut stalls = StallDetector::new(50, 500, at(100));
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     for ms in [150, 200, 250] {
         assert_eq!(stalls.tick(at(ms)), None);
     }
@@ -445,7 +414,7 @@ fn a_stall_of_this_node_is_subtracted_from_the_silence() {
 
 #[test]
 fn a_stall_does_not_take_back_a_verdict() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     detector.update_verdict(at(1_100));
     detector.discount_stall(Stall {
         from: at(1_200),
@@ -471,7 +440,7 @@ fn a_stall_is_subtracted_from_refused_connections_too() {
 /// The instance had refused connections before the stall and replied to INFO after it.
 #[test]
 fn a_stall_is_subtracted_from_silence_while_the_instance_is_down_for_another_cause() {
-    let mut detector = up(DetectorRules {
+    let mut detector = asked(DetectorRules {
         down_after_ms: 1_000,
         ..REFUSED
     });
@@ -495,24 +464,6 @@ fn a_stall_is_subtracted_from_silence_while_the_instance_is_down_for_another_cau
 }
 
 #[test]
-fn silence_of_a_remote_primary_counts_from_the_ping() {
-    let mut detector = up(REMOTE);
-    assert_eq!(detector.update_verdict(at(59_000)), None, "no PING was sent");
-    detector.on_probe_sent(at(60_000));
-    assert_eq!(detector.update_verdict(at(60_999)), None);
-    assert_eq!(detector.update_verdict(at(61_000)), down(61_000));
-}
-
-#[test]
-fn a_node_that_begins_to_probe_closely_waits_for_all_of_down_after() {
-    let mut detector = up(REMOTE);
-    detector.configure(RULES, at(50_000));
-    detector.on_probe_sent(at(50_001));
-    assert_eq!(detector.update_verdict(at(50_999)), None);
-    assert_eq!(detector.update_verdict(at(51_000)), down(51_000));
-}
-
-#[test]
 fn without_a_run_id_a_restart_is_seen_by_the_uptime() {
     let mut detector = up(RULES);
     let mut informed = |uptime_s: u64| {
@@ -526,10 +477,10 @@ fn without_a_run_id_a_restart_is_seen_by_the_uptime() {
 
 #[test]
 fn a_node_that_cannot_open_connections_reaches_no_down_verdict() {
-    let mut detector = up(RULES);
+    let mut detector = asked(RULES);
     detector.on_local_error(at(150));
     detector.on_local_error(at(900));
-    assert_eq!(detector.update_verdict(at(1_099)), None, "the last PONG is too recent");
+    assert_eq!(detector.update_verdict(at(1_099)), None, "the PING is too recent");
     assert_eq!(detector.update_verdict(at(1_100)), Some(Verdict::Unknown));
     detector.on_local_error(at(60_000));
     assert_eq!(detector.update_verdict(at(60_000)), None);

@@ -8,6 +8,8 @@ use super::*;
 use crate::detection::ProbeLevels;
 use crate::probing::testing::{address, group};
 
+mod outages;
+
 /// Drives a probe against an instance that answers at once or never.
 struct Bench {
     probe: InstanceProbe,
@@ -255,7 +257,7 @@ fn a_silent_primary_is_suspected_before_it_is_down() {
     bench.run(DOWN_AFTER_MS / 2 + 1_000, silent);
     let suspicion = |suspect, newly_down| ProbeAction::Suspect(Suspicion { suspect, newly_down });
     assert!(bench.done().contains(&suspicion(true, false)));
-    bench.run(DOWN_AFTER_MS / 2, silent);
+    bench.run(DOWN_AFTER_MS / 2 + 10, silent);
     let done = bench.done();
     assert!(bench.verdict().is_down() && done.contains(&suspicion(true, true)));
     assert!(
