@@ -48,6 +48,28 @@ impl ClientRun {
         ports
     }
 
+    /// Makes one replica need a full resync, which the other members delay. Returns its port.
+    fn hold_resync(&mut self) -> u16 {
+        let (primary, replicas) = (self.primary, self.replicas());
+        for port in [primary, replicas[0]] {
+            set(self.group.at(port), "repl-diskless-sync", "yes");
+            set(self.group.at(port), "repl-diskless-sync-delay", "3600");
+        }
+        let slow = self.group.at(replicas[1]);
+        set(slow, "replica-priority", "0");
+        // A moment as a primary gives the replica a replication id that no other member knows.
+        let mut client = slow.client().unwrap();
+        for request in [
+            &["MULTI"][..],
+            &["REPLICAOF", "NO", "ONE"],
+            &["REPLICAOF", "127.0.0.1", &primary.to_string()],
+            &["EXEC"],
+        ] {
+            client.call(request);
+        }
+        replicas[1]
+    }
+
     /// Waits until the client writes to the primary and reads from a running member. That can be the primary: a client that was
     /// disconnected from the promoted replica can reconnect to it before the failover is published, and stays there, as with
     /// Sentinel.
@@ -172,13 +194,28 @@ impl Fleet {
         self.wait_switched();
     }
 
-    /// Kills every primary, and waits for the failovers.
+    /// Kills every primary. The replica that is not promoted needs a full resync, which gets no data until the client has
+    /// written to the new primary.
+    #[track_caller]
     pub(crate) fn kill_primaries(&mut self) {
+        let marks = self.marks();
+        let slow = Vec::from_iter(self.clients.iter_mut().map(ClientRun::hold_resync));
         for client in &mut self.clients {
             let primary = client.primary;
             client.group.at(primary).kill();
         }
         self.wait_switched();
+        for ((client, mark), slow) in self.clients.iter_mut().zip(marks).zip(slow) {
+            let primary = client.primary;
+            client.program.wait_write(mark, primary);
+            for node in running(&mut self.cluster) {
+                let entry = node.call(&["SENTINEL", "MASTER", &client.group.name]);
+                assert_eq!(entry.field("failover-state"), Some("reconf_slaves"), "{entry}");
+            }
+            assert!(!client.group.at(slow).follows(primary));
+            set(client.group.at(primary), "repl-diskless-sync-delay", "0");
+            set(client.group.at(slow), "replica-priority", "100");
+        }
     }
 
     /// Waits until all running nodes have a new primary for every group.
@@ -233,6 +270,12 @@ impl Fleet {
             program.wait_traffic(0, client.primary, &replicas);
         }
     }
+}
+
+#[track_caller]
+fn set(redis: &Redis, name: &str, value: &str) {
+    let reply = redis.call(&["CONFIG", "SET", name, value]);
+    assert!(reply.is_ok(), "{reply}");
 }
 
 fn running(cluster: &mut Cluster) -> impl Iterator<Item = &Node> {

@@ -108,6 +108,17 @@ impl Program {
         });
     }
 
+    /// Waits until the program reports, after `mark`, that it is connected to this primary, and then an acknowledged write.
+    #[track_caller]
+    pub(crate) fn wait_write(&mut self, mark: usize, primary: u16) {
+        self.wait(&format!("a write to {primary}"), mark, |lines| {
+            let reports = lines.iter().map(|line| &line.report);
+            reports
+                .skip_while(|report| !matches!(report, Report::Primary(port) if *port == primary))
+                .any(|report| matches!(report, Report::Wrote(_)))
+        });
+    }
+
     #[track_caller]
     fn wait(&mut self, what: &str, mark: usize, condition: impl Fn(&[Line]) -> bool) {
         let deadline = now() + FOLLOW;

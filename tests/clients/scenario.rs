@@ -62,7 +62,7 @@ fn follow_two_failovers(world: &Lab, door: Door) -> Fleet {
     });
     step(&mut fleet, "planned failover", Fleet::fail_over);
     fleet.restore();
-    step(&mut fleet, "primary killed", Fleet::kill_primaries);
+    step(&mut fleet, "primary killed, slow resync", Fleet::kill_primaries);
     fleet.restore();
     fleet
 }

@@ -79,6 +79,9 @@ impl View {
         if flags != "master" {
             return Some(format!("{group}: primary is {flags}"));
         }
+        if let Some(stage) = master.field("failover-state") {
+            return Some(format!("{group}: failover is at {stage}"));
+        }
         let (_, listed) = self.replicas.iter().find(|(name, _)| name == group)?;
         if listed.items().len() + 1 != size {
             return Some(format!("{group}: {} replicas", listed.items().len()));

@@ -52,7 +52,7 @@ class Plane:
     def healthy(self, port, group):
         """Whether a node sees the whole group as healthy, and knows the other nodes."""
         primary = fields(try_call(port, "SENTINEL", "MASTER", group.name))
-        if primary.get("flags") != "master" or primary.get("num-other-sentinels") != str(NODES - 1):
+        if primary.get("flags") != "master" or "failover-state" in primary or primary.get("num-other-sentinels") != str(NODES - 1):
             return False
         listed = [fields(one) for one in try_call(port, "SENTINEL", "REPLICAS", group.name) or []]
         good = [one for one in listed if one.get("flags") == "slave" and one.get("master-link-status") == "ok"]

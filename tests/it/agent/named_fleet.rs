@@ -64,7 +64,8 @@ impl NamedFleet {
                 fields == [Some("slave"), Some("1"), Some("ok"), primary.field("ip")]
             };
             let listed = node.call(&["SENTINEL", "REPLICAS", group]);
-            primary.field("flags") == Some("master") && listed.items().iter().filter(is_ready).count() == replicas
+            let is_settled = primary.field("flags") == Some("master") && primary.field("failover-state").is_none();
+            is_settled && listed.items().iter().filter(is_ready).count() == replicas
         });
     }
 

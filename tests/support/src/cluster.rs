@@ -113,7 +113,7 @@ impl Cluster {
                     let fact = |name: &str, value: &str| one.field(name) == Some(value);
                     flags(one) == "slave" && fact("master-link-status", "ok") && fact("synced", "1")
                 };
-                primary.is_some_and(|answer| flags(&answer) == "master")
+                primary.is_some_and(|answer| flags(&answer) == "master" && answer.field("failover-state").is_none())
                     && listed.items().len() == replicas
                     && listed.items().iter().filter(healthy).count() == replicas
             });

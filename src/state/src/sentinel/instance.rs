@@ -7,7 +7,7 @@ use cfgserver_model::settings::{self, MasterReplyPlacement, SettingDisplayValue,
 use cfgserver_model::text::format_loss;
 use cfgserver_model::{
     Address, AnnounceMode, ClockReading, DurationMs, Endpoint, FailoverAbortReason, FailoverStage, Group, InstanceInfo,
-    Instant, Member, Node, NodeId, NodeRole, Revision, Role, RunId, Sighting, Verdict,
+    Instant, Member, Node, NodeId, NodeRole, ReconfStep, Revision, Role, RunId, Sighting, Verdict,
 };
 
 use crate::sentinel::{node_flags, primary_flags, replica_flags};
@@ -66,13 +66,10 @@ impl PrimaryEntry<'_> {
         fields.put("runid", run_id(sighting, group.primary_member()));
         fields.put("flags", primary_flags(group, sighting));
         fields.link(sighting);
-        if let Some(failover) = &group.failover {
-            let state = match failover.stage {
-                FailoverStage::Promote => "wait_promotion",
-                FailoverStage::Undo { .. } => "none",
-                FailoverStage::Reconfigure { .. } => "reconf_slaves",
-            };
-            fields.put("failover-state", state);
+        match group.failover.as_ref().map(|failover| &failover.stage) {
+            Some(FailoverStage::Promote) => fields.put("failover-state", "wait_promotion"),
+            Some(FailoverStage::Undo { .. }) => fields.put("failover-state", "none"),
+            Some(FailoverStage::Reconfigure { .. }) | None => {}
         }
         fields.silence(sighting, self.moment.now);
         if let Some(outage) = &group.outage {
@@ -138,6 +135,18 @@ impl PrimaryEntry<'_> {
             self.failover_hold.as_ref().map_or("", |held| &held.why),
         );
         own.put("failover-held-ms", self.held_ms(), self.failover_hold.is_some());
+        self.repointing_fields(fields);
+    }
+
+    /// Writes the progress of a failover after `+switch-master`. The primary has no flag by then, so Sentinel's fields must
+    /// be at their usual positions, and `failover-state` comes after them.
+    fn repointing_fields(&self, fields: &mut EntryFields) {
+        let stage = self.group.failover.as_ref().map(|failover| &failover.stage);
+        if let Some(FailoverStage::Reconfigure { steps }) = stage {
+            let is_left = |step: &&ReconfStep| !matches!(step, ReconfStep::Done | ReconfStep::GivenUp);
+            fields.put("failover-state", "reconf_slaves");
+            fields.put("replicas-to-repoint", steps.values().filter(is_left).count());
+        }
     }
 
     fn value(&self, row: &SettingSpec) -> SettingDisplayValue<'_> {
@@ -217,7 +226,7 @@ impl ReplicaEntry<'_> {
         fields.put("name", format_args!("{place}"));
         fields.place(&place);
         fields.put("runid", run_id(sighting, Some(self.member)));
-        fields.put("flags", replica_flags(self.group, self.address, sighting));
+        fields.put("flags", replica_flags(self.group, self.address, sighting, self.moment));
         fields.link(sighting);
         fields.silence(sighting, self.moment.now);
         fields.put("down-after-milliseconds", self.group.config.down_after_ms);

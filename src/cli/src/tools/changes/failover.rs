@@ -253,9 +253,7 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
                 ));
                 return Ok(EXIT_OK);
             }
-            let goes_on = master
-                .get("flags")
-                .is_some_and(|flags| flags.contains("failover_in_progress"));
+            let goes_on = master.get("failover-state").is_some();
             is_open |= goes_on;
             if !goes_on && (is_open || passed_ms >= FAILOVER_START_TIMEOUT_MS) {
                 let why = master.get("last-abort").filter(|why| !why.is_empty());
