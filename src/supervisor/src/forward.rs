@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use cfgserver_io::net::{self, Listener, Stream};
 use cfgserver_io::tasks::Tasks;
+use cfgserver_io::watch;
 use cfgserver_model::Address;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tracing::warn;
 
 use crate::{LOG, sleep_ms};

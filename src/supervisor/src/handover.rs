@@ -1,5 +1,6 @@
 //! Prepares Redis for SIGTERM, so that stopping it loses no write.
 
+use std::path::Path;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
@@ -9,7 +10,7 @@ use tracing::{info, warn};
 use crate::group::Identity;
 use crate::instance::{Instance, InstanceInfo};
 use crate::nodes::Nodes;
-use crate::redis_config::RedisCommand;
+use crate::redis_config::{RedisCommand, replace_setting};
 use crate::{LOG, RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 100;
@@ -127,20 +128,46 @@ async fn request_switchover(
     ))
 }
 
-/// The nodes rewrite `redis.conf` when they change a role. A priority of 0 must not stay there.
-pub(crate) async fn restore_saved_priority(config: &RunConfig) {
-    let mut own = Instance::own(config);
-    let original = config.redis.get("replica-priority").unwrap_or("100");
-    let saved = RedisCommand::read(config.redis.words.clone());
-    if original == "0" || saved.is_ok_and(|saved| saved.get("replica-priority") != Some("0")) {
-        return;
+/// Keeps the priority of a stopping instance out of `redis.conf`, which the nodes rewrite when they change its role.
+/// With a priority of 0 there, the instance would never be promoted again. The file is also repaired when this is
+/// dropped, because Redis can die at any time.
+pub(crate) struct SavedPriority<'a>(pub(crate) &'a RedisCommand);
+
+impl SavedPriority<'_> {
+    pub(crate) fn restore(&self) {
+        let original = self.0.get("replica-priority").unwrap_or("100");
+        let saved = RedisCommand::read(self.0.words.clone());
+        let is_changed = original != "0" && saved.is_ok_and(|saved| saved.get("replica-priority") == Some("0"));
+        let Some(file) = self.0.file.filter(|_| is_changed) else {
+            return;
+        };
+        if let Err(error) = replace_setting(Path::new(&self.0.words[file]), "replica-priority", original) {
+            warn!(target: LOG, %error, "cannot restore replica-priority in the configuration file");
+        }
     }
-    for words in [
-        &["CONFIG", "SET", "replica-priority", original][..],
-        &["CONFIG", "REWRITE"],
-    ] {
-        if let Err(error) = own.call(words).await {
-            return warn!(target: LOG, %error, "cannot restore replica-priority in the configuration file");
+}
+
+impl Drop for SavedPriority<'_> {
+    fn drop(&mut self) {
+        self.restore();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_priority_of_zero_stays_in_the_file_only_if_it_was_there_at_the_start() {
+        for (line, priority) in [("", "100"), ("slave-priority 7\n", "7"), ("replica-priority 0\n", "0")] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let read =
+                || RedisCommand::read(vec!["redis-server".to_owned(), file.path().display().to_string()]).unwrap();
+            std::fs::write(&file, line).unwrap();
+            let at_start = read();
+            std::fs::write(&file, "replica-priority 0\n").unwrap();
+            drop(SavedPriority(&at_start));
+            assert_eq!(read().get("replica-priority"), Some(priority));
         }
     }
 }

@@ -31,10 +31,10 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::net;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::TlsClient;
+use cfgserver_io::watch;
 use cfgserver_model::{DurationMs, GroupName, HostPort};
 pub use password::Password;
 pub use redis_config::RedisCommand;
-use tokio::sync::watch;
 use tracing::info;
 
 use crate::health::Health;
@@ -95,11 +95,13 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         signals.forward_until_stop(redis.pid).await;
         info!(target: LOG, "stopping");
         health.set_stopping();
+        let priority = handover::SavedPriority(&config.redis);
         tokio::select! {
             () = handover::prepare_to_stop(config, clock) => {}
             () = signals.forward_until_stop(redis.pid) => {}
         }
-        handover::restore_saved_priority(config).await;
+        // Already now, because this process may be killed while Redis saves its data.
+        priority.restore();
         loop {
             process::terminate(redis.pid);
             signals.forward_until_stop(redis.pid).await;

@@ -5,8 +5,9 @@ use std::convert::Infallible;
 
 use anyhow::{Context, bail, ensure};
 use cfgserver_io::clock::Clock;
+use cfgserver_io::watch;
 use cfgserver_model::{Address, DurationMs, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use crate::group::{Group, resolve};

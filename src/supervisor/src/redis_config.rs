@@ -1,7 +1,9 @@
 //! The command that starts Redis, and the settings that it gives Redis by file and by arguments.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
@@ -140,6 +142,33 @@ impl RedisCommand {
             false => self.is_persistent() && path("dbfilename", "dump.rdb").exists(),
         }
     }
+}
+
+/// Gives a setting another value in a configuration file. Like `CONFIG REWRITE`, it replaces the file atomically.
+pub(crate) fn replace_setting(file: &Path, name: &str, value: &str) -> io::Result<()> {
+    let (file, replacement) = (fs::canonicalize(file)?, format!("{name} {value}\n"));
+    let content = fs::read(&file)?;
+    let mut changed = Vec::new();
+    for line in content.split_inclusive(|byte| *byte == b'\n') {
+        let text = String::from_utf8_lossy(line);
+        let is_setting = text
+            .split_whitespace()
+            .next()
+            .is_some_and(|word| canonical(word) == name);
+        changed.extend(if is_setting { replacement.as_bytes() } else { line });
+    }
+    let draft = file.with_extension(format!("tmp-{}", std::process::id()));
+    // The file can have passwords.
+    let mut out = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&draft)?;
+    out.write_all(&changed)?;
+    out.set_permissions(fs::metadata(&file)?.permissions())?;
+    out.sync_all()?;
+    fs::rename(draft, file)
 }
 
 /// Returns the name of a setting in lower case, and the same for all of its aliases.
