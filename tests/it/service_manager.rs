@@ -60,6 +60,22 @@ fn a_node_is_reported_as_ready_when_it_answers_lookups() {
 }
 
 #[test]
+fn a_node_feeds_the_watchdog_of_its_unit() {
+    let unit = include_str!("../../scripts/packaging/debian/cfgserver.service");
+    assert!(unit.contains("\nWatchdogSec="));
+    let world = Lab::bare();
+    let manager = ServiceManager::new(&world, "notify");
+    let (id, port, words) = (1, world.port(), Vec::new());
+    let mut command = Node::new(&world, NodeOptions { id, port, words }).command();
+    command
+        .env("NOTIFY_SOCKET", &manager.path)
+        .env("WATCHDOG_USEC", "300000");
+    let _process = Process::start(&mut command, &world.folder().join("node.log"));
+    while manager.received() != "READY=1\nSTATUS=Answering lookups" {}
+    assert_eq!([manager.received(), manager.received()], ["WATCHDOG=1"; 2]);
+}
+
+#[test]
 fn the_first_node_of_a_new_cluster_counts_as_started_while_it_waits_for_the_others() {
     let world = Lab::bare();
     let (one, two) = (world.port(), world.port());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
-use cfgserver_io::{complain, random, service_manager};
+use cfgserver_io::{complain, random, service_manager, watchdog};
 use cfgserver_model::DurationMs;
 use cfgserver_node::open_files::FdBudget;
 use cfgserver_node::ports::is_address_unavailable;
@@ -47,6 +47,7 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
     for warning in config.warnings() {
         warn!(target: "cfgserver::app", "{warning}");
     }
+    watchdog::start(EXIT_FATAL)?;
     let mut open_files = FdBudget::new(config);
     let mut signals = StopSignals::new()?;
     let store = tokio::select! {

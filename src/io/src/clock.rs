@@ -61,7 +61,8 @@ impl Clock {
     pub fn advance_to(&self, time: Timestamp) {
         let ahead_ms = time.0.saturating_sub(self.cluster_time().0);
         let lead_ms = time.0.saturating_sub(self.now().0);
-        if ahead_ms > 0 && self.lead_ms.fetch_max(lead_ms, Ordering::Relaxed) < lead_ms && ahead_ms > AHEAD_MS {
+        // Also if the entry is not ahead: the bound keeps cluster time running when the wall clock steps back.
+        if self.lead_ms.fetch_max(lead_ms, Ordering::Relaxed) < lead_ms && ahead_ms > AHEAD_MS {
             warn!(
                 target: "cfgserver::clock", ahead_ms,
                 "cluster time is ahead of this machine's clock: the clock of a node is or was wrong"
@@ -111,5 +112,15 @@ mod tests {
         clock.sleep_until(clock.now().plus(20)).await;
         assert!(clock.cluster_time() >= Timestamp(wrong.0 + 20));
         assert!(clock.wall() < wrong, "the wall clock is not changed");
+    }
+
+    #[tokio::test]
+    async fn an_entry_from_the_past_bounds_cluster_time_whatever_the_wall_clock_does_later() {
+        let clock = Clock::start();
+        let entry = Timestamp(clock.wall().0 - 5);
+        clock.advance_to(entry);
+        clock.sleep_until(clock.now().plus(20)).await;
+        let bound = clock.now().0 + clock.lead_ms.load(Ordering::Relaxed);
+        assert!(bound >= entry.0 + 20);
     }
 }

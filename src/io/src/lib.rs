@@ -5,7 +5,7 @@
 //! fleets.
 #![allow(clippy::disallowed_types, reason = "this crate wraps them")]
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+pub use cfgserver_model::locks::{Guard, lock};
 
 pub mod clock;
 pub mod net;
@@ -19,6 +19,7 @@ pub mod telemetry;
 pub mod testing;
 pub mod tls;
 pub mod watch;
+pub mod watchdog;
 
 /// Like `eprintln!`, but ignores write errors such as a closed pipe (`2>&1 | head`).
 #[macro_export]
@@ -27,9 +28,4 @@ macro_rules! complain {
         use std::io::Write as _;
         _ = writeln!(std::io::stderr(), $($text)*);
     }};
-}
-
-/// Locks `mutex`, ignoring poisoning. Use only for data that a panic cannot leave half updated.
-pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::net::UnixDatagram;
 
+use cfgserver_model::DurationMs;
 use tracing::warn;
 
 /// Environment variable with the path of systemd's socket. Unset without systemd, and for services
@@ -17,6 +18,19 @@ pub fn notify(lines: &str) {
     };
     if let Err(reason) = send(&socket, lines) {
         warn!(target: "cfgserver::app", socket = %socket.display(), %reason, "the service manager cannot be reached");
+    }
+}
+
+/// Returns how often to call [`keep_alive`], if the unit has `WatchdogSec`: three times per timeout.
+pub(crate) fn keep_alive_interval_ms() -> Option<DurationMs> {
+    let timeout_us: u64 = std::env::var("WATCHDOG_USEC").ok()?.parse().ok()?;
+    Some(timeout_us / 3_000).filter(|ms| *ms > 0)
+}
+
+/// Feeds the service manager's watchdog. Logs no error, because the log may be blocked.
+pub(crate) fn keep_alive() {
+    if let Some(socket) = std::env::var_os(VARIABLE) {
+        _ = send(&socket, "WATCHDOG=1");
     }
 }
 

@@ -31,12 +31,13 @@ mod services;
 mod wiring;
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use cfgserver_io::clock::Clock;
-use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
+use cfgserver_io::watchdog::Pulse;
+use cfgserver_io::{Guard, lock};
 use cfgserver_leader::conversations::{FormerClients, OrderLinks};
 use cfgserver_leader::leadership::TermVotes;
 use cfgserver_leader::messages::WriteError;
@@ -95,7 +96,7 @@ impl LeaderState {
         self.clock.now()
     }
 
-    fn votes(&self) -> MutexGuard<'_, TermVotes> {
+    fn votes(&self) -> Guard<'_, TermVotes> {
         lock(&self.votes)
     }
 
@@ -165,11 +166,13 @@ impl LeaderService {
 /// in between.
 async fn serve(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<OperatorRequest>) {
     let mut leadership = shared.proposals.leadership();
+    let pulse = Pulse::new("leader loop", shared.clock);
     loop {
+        pulse.beat();
         let leading = *leadership.borrow_and_update();
         if leading.is_leader {
             let leader = Leader::new(shared.clone(), leading.term);
-            leader.lead(&mut leadership, &mut asked).await;
+            leader.lead(&mut leadership, &mut asked, &pulse).await;
             continue;
         }
         tokio::select! {
@@ -183,6 +186,7 @@ async fn serve(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<OperatorReque
                 Some(request) => request.reply.send(Err(WriteError::NoLeader)),
                 None => return,
             },
+            () = pulse.due() => {}
         }
     }
 }

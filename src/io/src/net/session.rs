@@ -5,15 +5,15 @@
 //! pending output, and a connection with buffered plaintext is readable regardless of its socket.
 
 use std::io::{self, BufRead, Read, Write};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::task::{Context, Poll, ready};
 
 use rustls::Connection;
 
 use super::ready::is_temporary;
 use super::socket::{self, TcpStream};
-use crate::lock;
 use crate::tls::TlsError;
+use crate::{Guard, lock};
 
 #[derive(Debug)]
 pub(super) struct Session(Mutex<State>);
@@ -33,7 +33,7 @@ impl Session {
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> Guard<'_, State> {
         lock(&self.0)
     }
 

@@ -104,13 +104,30 @@ pub fn exit_if_simulated(point: FailPoint, wanted: SimulatedFailures) {
     }
 }
 
+#[cfg(feature = "stop-points")]
+fn is_armed(name: &str) -> bool {
+    let armed = std::env::var_os("CFGSERVER_STOP_FILE").and_then(|path| std::fs::read_to_string(path).ok());
+    armed.is_some_and(|armed| armed.trim() == name)
+}
+
+/// Blocks this thread for as long as the file names this place: a loop that the watchdog watches, or a wait
+/// for the disk.
+#[cfg(feature = "stop-points")]
+pub(crate) fn block_while_armed(name: &str) {
+    while is_armed(name) {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+}
+
+/// Does nothing in this build.
+#[cfg(not(feature = "stop-points"))]
+#[inline]
+pub(crate) fn block_while_armed(_name: &str) {}
+
 /// Aborts the process if this point is armed.
 #[cfg(feature = "stop-points")]
 pub fn here(point: FailPoint) {
-    let armed = std::env::var_os("CFGSERVER_STOP_FILE")
-        .and_then(|path| std::fs::read_to_string(path).ok())
-        .is_some_and(|name| name.trim() == point.name());
-    if armed {
+    if is_armed(point.name()) {
         tracing::info!(target: "cfgserver::stop", point = point.name(), "aborted at a fail point");
         std::process::abort();
     }

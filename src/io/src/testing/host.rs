@@ -10,10 +10,10 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use crate::lock;
+use crate::{Guard, lock};
 
 /// Wall clock of all machines when a simulation begins, in milliseconds.
 pub const EPOCH_MS: u64 = 1_700_000_000_000;
@@ -119,7 +119,7 @@ impl Host {
         mixed ^ (mixed >> 31)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> Guard<'_, State> {
         lock(&self.0.state)
     }
 }

@@ -11,12 +11,6 @@ use tokio::sync::watch::error::{RecvError, SendError};
 
 use crate::lock;
 
-pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
-    let sender = Sender::new(value);
-    let receiver = sender.subscribe();
-    (sender, receiver)
-}
-
 /// Wakers of the receivers that are waiting for a change, keyed by receiver number.
 #[derive(Debug, Default)]
 struct ReceiverWakers {
@@ -32,14 +26,14 @@ fn wake(waiting: &WaitQueue) {
 }
 
 #[derive(Debug)]
-pub struct Sender<T> {
+pub(super) struct Sender<T> {
     /// Dropped before the receivers are woken, so that they find the channel closed.
     inner: Option<watch::Sender<T>>,
     waiting: WaitQueue,
 }
 
 impl<T> Sender<T> {
-    pub fn new(value: T) -> Self {
+    pub(super) fn new(value: T) -> Self {
         Self {
             inner: Some(watch::Sender::new(value)),
             waiting: Arc::default(),
@@ -51,35 +45,32 @@ impl<T> Sender<T> {
         self.inner.as_ref().unwrap_or_else(|| unreachable!())
     }
 
-    /// Adds a receiver for which the current value counts as seen.
-    pub fn subscribe(&self) -> Receiver<T> {
+    pub(super) fn subscribe(&self) -> Receiver<T> {
         Receiver::new(self.inner().subscribe(), self.waiting.clone())
     }
 
-    pub fn borrow(&self) -> watch::Ref<'_, T> {
+    pub(super) fn borrow(&self) -> watch::Ref<'_, T> {
         self.inner().borrow()
     }
 
-    /// Changes the value. Fails without receivers.
-    pub fn send(&self, value: T) -> Result<(), SendError<T>> {
+    pub(super) fn send(&self, value: T) -> Result<(), SendError<T>> {
         self.inner().send(value)?;
         wake(&self.waiting);
         Ok(())
     }
 
-    pub fn send_replace(&self, value: T) -> T {
+    pub(super) fn send_replace(&self, value: T) -> T {
         let before = self.inner().send_replace(value);
         wake(&self.waiting);
         before
     }
 
-    pub fn send_modify(&self, modify: impl FnOnce(&mut T)) {
+    pub(super) fn send_modify(&self, modify: impl FnOnce(&mut T)) {
         self.inner().send_modify(modify);
         wake(&self.waiting);
     }
 
-    /// Changes the value in place. `modify` returns whether it has changed something; only then receivers are woken.
-    pub fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
+    pub(super) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
         let modified = self.inner().send_if_modified(modify);
         if modified {
             wake(&self.waiting);
@@ -111,7 +102,7 @@ impl<T> Drop for Sender<T> {
 }
 
 #[derive(Debug)]
-pub struct Receiver<T> {
+pub(super) struct Receiver<T> {
     inner: watch::Receiver<T>,
     waiting: WaitQueue,
     number: u64,
@@ -127,17 +118,27 @@ impl<T> Receiver<T> {
         Self { inner, waiting, number }
     }
 
-    pub fn borrow(&self) -> watch::Ref<'_, T> {
+    pub(super) fn borrow(&self) -> watch::Ref<'_, T> {
         self.inner.borrow()
     }
 
-    /// The value. It counts as seen afterwards.
-    pub fn borrow_and_update(&mut self) -> watch::Ref<'_, T> {
+    pub(super) fn borrow_and_update(&mut self) -> watch::Ref<'_, T> {
         self.inner.borrow_and_update()
     }
 
-    /// Resolves when there is a value that was not seen. It counts as seen afterwards.
-    pub async fn changed(&mut self) -> Result<(), RecvError> {
+    pub(super) fn has_changed(&self) -> Result<bool, RecvError> {
+        self.inner.has_changed()
+    }
+
+    pub(super) fn mark_changed(&mut self) {
+        self.inner.mark_changed();
+    }
+
+    pub(super) fn mark_unchanged(&mut self) {
+        self.inner.mark_unchanged();
+    }
+
+    pub(super) async fn changed(&mut self) -> Result<(), RecvError> {
         poll_fn(|context| {
             if self.inner.borrow().has_changed() {
                 self.inner.mark_unchanged();
@@ -148,7 +149,10 @@ impl<T> Receiver<T> {
         .await
     }
 
-    pub async fn wait_for(&mut self, mut condition: impl FnMut(&T) -> bool) -> Result<watch::Ref<'_, T>, RecvError> {
+    pub(super) async fn wait_for(
+        &mut self,
+        mut condition: impl FnMut(&T) -> bool,
+    ) -> Result<watch::Ref<'_, T>, RecvError> {
         poll_fn(|context| {
             if condition(&self.inner.borrow_and_update()) {
                 return Poll::Ready(Ok(()));

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_io::lock;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
+use cfgserver_io::{Guard, lock};
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::rollout::SettingsCache;
@@ -49,23 +49,23 @@ impl LeaderContext for LeaderState {
         self.board.sightings(group)
     }
 
-    fn registry(&self) -> MutexGuard<'_, ProxyRegistry> {
+    fn registry(&self) -> Guard<'_, ProxyRegistry> {
         lock(&self.board.registry)
     }
 
-    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache> {
+    fn redis_settings(&self) -> Guard<'_, SettingsCache> {
         lock(&self.board.redis_settings)
     }
 
-    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry> {
+    fn keepers(&self) -> Guard<'_, KeeperRegistry> {
         lock(&self.board.keepers)
     }
 
-    fn former_clients(&self) -> MutexGuard<'_, FormerClients> {
+    fn former_clients(&self) -> Guard<'_, FormerClients> {
         lock(&self.former_clients)
     }
 
-    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters> {
+    fn redis_clusters(&self) -> Guard<'_, ObservedClusters> {
         lock(&self.board.redis_clusters)
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::planner::PlannerInput;
+use cfgserver_io::watchdog::Pulse;
 use cfgserver_io::{lock, watch};
 use cfgserver_leader::conversations::{JobDone, LeaderObservations, OrderConnection, ScanConnection};
 use cfgserver_leader::leadership::{ConnectionId, LeaderEngine};
@@ -71,13 +72,15 @@ impl Leader {
         mut self,
         leadership: &mut watch::Receiver<Leadership>,
         asked: &mut mpsc::Receiver<OperatorRequest>,
+        pulse: &Pulse,
     ) {
         tracing::info!(target: "cfgserver::control", term = self.term, "leading");
         let mut revision = self.shared.board.watch_revision();
         while self.still_leads(leadership) {
+            pulse.beat();
             self.plan_due();
             if let Some(to) = self.engine.hand_over(self.shared.now()) {
-                self.hand_over(to, leadership).await;
+                pulse.beat_during(self.hand_over(to, leadership)).await;
                 continue;
             }
             let wake_at = self.engine.wake_at(self.shared.now());
@@ -85,6 +88,7 @@ impl Leader {
             let board = self.shared.board.clone();
             tokio::select! {
                 biased;
+                () = pulse.due() => {}
                 changed = leadership.changed() => if changed.is_err() { break },
                 changed = revision.changed() => match changed {
                     Ok(()) => self.engine.on_log_applied(board.state().revision()),

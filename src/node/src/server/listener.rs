@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cfgserver_api::view::ListenerMode;
 use cfgserver_io::net::{Listener, Stream};
+use cfgserver_io::watchdog::Pulse;
 use tracing::{info, warn};
 
 use super::registry::ConnectionKind;
@@ -27,8 +28,9 @@ pub(super) enum Service {
 /// Accepts connections for ever.
 pub(super) async fn accept(listener: Listener, service: Service, shared: Arc<ServerState>) {
     let mut failures = 0_u64;
+    let pulse = Pulse::new("listener", shared.clock);
     loop {
-        match listener.accept().await {
+        match pulse.beat_during(listener.accept()).await {
             // Reset at once: for the proxy that is a refused connect.
             Ok((stream, client)) if is_refused(client.ip(), service, &shared) => _ = stream.reset_on_drop(),
             Ok((stream, _)) => {

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
-use cfgserver_io::lock;
+use cfgserver_io::{Guard, lock};
 use cfgserver_state::StateRecord;
 
 use super::{DiskSpace, LogBounds, MetaKey, OnDurable, Store, take_bytes};
@@ -204,7 +204,7 @@ impl MemoryStore {
         self.deliver();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> Guard<'_, Inner> {
         lock(&self.inner)
     }
 

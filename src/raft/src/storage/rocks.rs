@@ -22,11 +22,12 @@ mod torn_tail;
 mod wal_sync;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::{fmt, fs, io};
 
 use ballast::Ballast;
-use cfgserver_io::lock;
+use cfgserver_io::watchdog::DiskWait;
+use cfgserver_io::{Guard, lock};
 use cfgserver_state::StateRecord;
 pub use error::OpenError;
 use error::io_error;
@@ -123,7 +124,7 @@ impl RocksStore {
         &self.dir
     }
 
-    fn lock(&self) -> MutexGuard<'_, LogBounds> {
+    fn lock(&self) -> Guard<'_, LogBounds> {
         lock(&self.bounds)
     }
 
@@ -140,6 +141,7 @@ impl RocksStore {
     /// Writes a batch. An error is kept for later writes.
     fn write(&self, batch: WriteBatch) -> io::Result<()> {
         self.failure.check()?;
+        let _waiting = DiskWait::begin("disk");
         let written = self.disk.db.write(batch);
         self.failure.record(written.map_err(|error| io_error(&error)))
     }
@@ -204,6 +206,7 @@ impl RocksStore {
 impl Disk {
     /// Makes all earlier writes durable, and records that in the file `SYNCED`.
     fn sync(&self) -> io::Result<()> {
+        let _waiting = DiskWait::begin("sync");
         let written = self.db.latest_sequence_number();
         self.db.flush_wal(true).map_err(|error| io_error(&error))?;
         self.synced.advance(written)
@@ -229,6 +232,7 @@ impl Store for RocksStore {
         if held.is_empty() {
             return Ok(Vec::new());
         }
+        let _waiting = DiskWait::begin("disk");
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(keys::entry(held.end));
         let first = keys::entry(held.start);

@@ -7,14 +7,14 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::testing::network_faults;
-use crate::{lock, tasks};
+use crate::{Guard, lock, tasks};
 
 /// Maximum bytes buffered per connection during a partition. Beyond that, the writer blocks.
 const HELD_MAX: usize = 1 << 20;
@@ -73,7 +73,7 @@ impl Socket {
         })
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> Guard<'_, Inner> {
         lock(&self.inner)
     }
 

@@ -153,7 +153,7 @@ mod tests {
         let counted = Arc::clone(&count);
         let sync = move || {
             counted.fetch_add(1, Ordering::SeqCst);
-            released.lock().unwrap().recv_timeout(LIMIT).unwrap()
+            cfgserver_io::lock(&released).recv_timeout(LIMIT).unwrap()
         };
         (release, count, sync)
     }
