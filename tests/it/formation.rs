@@ -345,30 +345,31 @@ fn a_node_with_another_secret_is_not_let_in() {
 
 #[test]
 fn a_founder_with_another_secret_ends_and_the_others_wait_for_it() {
-    let world = Lab::bare();
-    let mut cluster = Cluster::prepare(&world, 3);
-    let secrets = ["one", "one", "another"].map(|secret| world.secret(secret, secret));
-    for (node, secret) in cluster.nodes.iter_mut().zip(secrets) {
-        node.add_words(&["--cluster-secret-file", &secret]);
+    // The odd one starts first, second and last.
+    for odd in 0..3 {
+        let world = Lab::bare();
+        let mut cluster = Cluster::prepare(&world, 3);
+        for (at, node) in cluster.nodes.iter_mut().enumerate() {
+            let secret = if at == odd { "another" } else { "one" };
+            node.add_words(&["--cluster-secret-file", &world.secret(&format!("secret-{at}"), secret)]);
+            node.start();
+            wait_until("it has met the others", SOON, || {
+                node.log_text().contains("waiting for the other bootstrap peers") || !node.is_running()
+            });
+        }
+        let status = cluster.nodes[odd].wait_ended(SOON);
+        let log = cluster.nodes[odd].log_text();
+        assert_eq!(status.code(), Some(1), "{log}");
+        // A task that is still ending may log behind it.
+        let said: Vec<&str> = log.lines().filter(|line| line.starts_with("cfgserver: ")).collect();
+        assert!(
+            matches!(said.as_slice(), [line] if line.ends_with("wrong cluster secret")),
+            "{log}"
+        );
+        world.secret(&format!("secret-{odd}"), "one");
+        cluster.nodes[odd].start();
+        cluster.nodes.iter_mut().for_each(Node::wait_ready);
     }
-    // An empty node that is refused while it starts cannot tell whose secret is wrong, and ends.
-    for node in &mut cluster.nodes[..2] {
-        node.start();
-        wait_until("it waits for the others", SOON, || {
-            node.log_text().contains("waiting for the other bootstrap peers")
-        });
-    }
-    cluster.nodes[2].start();
-    let status = cluster.nodes[2].wait_ended(SOON);
-    let log = cluster.nodes[2].log_text();
-    assert_eq!(status.code(), Some(1), "{log}");
-    // A task that is still ending may log behind it.
-    let said: Vec<&str> = log.lines().filter(|line| line.starts_with("cfgserver: ")).collect();
-    assert!(
-        matches!(said.as_slice(), [line] if line.ends_with("wrong cluster secret")),
-        "{log}"
-    );
-    assert!(cluster.nodes[0].is_running() && cluster.nodes[1].is_running());
 }
 
 #[test]

@@ -21,6 +21,7 @@ pub mod fuzzed;
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod golden;
 mod handle;
+mod handover;
 mod identity;
 mod leader_api;
 mod levels;

@@ -10,7 +10,7 @@ use cfgserver_io::net::{self, Listener, Stream};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_leader::messages::{AdminRequest, NodeStatus, Write, WriteError, WriteReply};
 use cfgserver_model::resp::{RequestDecoder, RequestLimits};
-use cfgserver_model::{Address, Event, GroupName, NodeId};
+use cfgserver_model::{Address, Event, GroupName, NodeId, NodeProtection};
 use cfgserver_raft::consensus::{
     self, ApplySink, Leadership, NodeFailure, RaftBootstrap, RaftHandle, StartError, StartOptions, Tuning,
 };
@@ -131,6 +131,7 @@ impl TestNode {
             secret: plan.secret.map(Secret::new),
             tls: None,
             tuning: plan.tuning,
+            protection: NodeProtection::default(),
         };
         let (handle, acceptor) = consensus::start(options).await?;
         let stopping = tasks.stopping();

@@ -16,8 +16,9 @@ use cfgserver_raft::consensus::{LeaderApi, NodeFailure, RaftBootstrap, WriteFutu
 use cfgserver_raft::storage::memory::MemoryStore;
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;
+use futures_util::FutureExt as _;
 
-use super::cluster::{Plan, TestNode, leader, listen_again, reserve, three, until_true};
+use super::cluster::{Plan, TestNode, leader, listen_again, monitor, reserve, three, until_true};
 
 /// Starts a node that waits, and has `through` add it.
 async fn add(through: &TestNode, id: NodeId) -> TestNode {
@@ -315,6 +316,75 @@ async fn leadership_is_handed_over_when_no_order_is_on_its_way() {
     handed.unwrap();
     until_true("another leads", || !nodes[lead].leadership().is_leader).await;
     for node in nodes {
+        node.kill().await;
+    }
+}
+
+#[tokio::test]
+async fn a_transfer_that_is_abandoned_while_it_waits_for_orders_gives_the_lease_back() {
+    let nodes = three(|_| {}).await;
+    let leader = &nodes[leader(&nodes).await];
+    leader.handle.set_leader_api(Arc::new(Busy(AtomicUsize::new(1))));
+    until_true("it gives orders", || leader.handle.holds_lease()).await;
+    let term = leader.leadership().term;
+    tokio::select! {
+        result = leader.handle.hand_over(None) => panic!("not abandoned: {result:?}"),
+        () = until_true("no new orders", || !leader.handle.holds_lease()) => {}
+    }
+    until_true("it gives orders again", || leader.handle.holds_lease()).await;
+    assert_eq!(leader.leadership().term, term);
+    for node in nodes {
+        node.kill().await;
+    }
+}
+
+#[tokio::test]
+async fn an_addition_is_completed_although_its_caller_has_vanished() {
+    let (listener, _) = reserve();
+    let first = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || first.leadership().is_leader).await;
+    let (listener, address) = reserve();
+    let plan = Plan::new(2, RaftBootstrap::Join(first.address.clone()));
+    let second = TestNode::start(plan, listener).await.unwrap();
+    let adding = first.admin(AdminRequest::AddNode { id: 2, address });
+    assert!(adding.now_or_never().is_none());
+    until_true("both vote", || first.voters() == BTreeSet::from([1, 2])).await;
+    first.kill().await;
+    second.kill().await;
+}
+
+/// The moved node has the longest log, so it is the one that is elected.
+#[tokio::test]
+async fn a_leader_that_nobody_can_connect_to_hands_over_and_is_moved() {
+    let mut nodes = three(|_| {}).await;
+    let moving = nodes.remove(leader(&nodes).await);
+    let mut others = Vec::new();
+    for node in nodes {
+        others.push((node.address.clone(), node.kill().await));
+    }
+    let unconfirmed = moving.handle.propose(monitor("orders", 6379));
+    _ = tokio::time::timeout(Duration::from_millis(100), unconfirmed).await;
+    let mut plan = moving.kill().await;
+    let (listener, address) = reserve();
+    plan.formation = RaftBootstrap::Alone;
+    let moved = TestNode::start(plan, listener).await.unwrap();
+    let mut nodes = Vec::new();
+    for (address, plan) in others {
+        nodes.push(TestNode::start(plan, listen_again(&address).await).await.unwrap());
+        if nodes.len() == 1 {
+            until_true("the moved node leads", || moved.leadership().is_leader).await;
+            let is_locked_out = || moved.status().peers.iter().any(|peer| peer.cannot_call);
+            until_true("it knows that it is unreachable", is_locked_out).await;
+        }
+    }
+    let next = &nodes[leader(&nodes).await];
+    let id = moved.plan.id;
+    next.admin(AdminRequest::MoveNode { id, address }).await.unwrap();
+    next.monitor("users", 6380).await;
+    until_true("the moved node gets the log", || moved.knows("users")).await;
+    for node in nodes.into_iter().chain([moved]) {
         node.kill().await;
     }
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cfgserver_test_support::bench_limit;
 
-use super::cluster::{leader, three, until, until_true};
+use super::cluster::{TestNode, leader, listen_again, monitor, three, until, until_true};
 
 #[tokio::test]
 async fn three_nodes_form_and_a_follower_takes_writes() {
@@ -69,4 +69,27 @@ async fn a_dead_leader_is_replaced_and_writes_go_on_timed() {
         assert!(node.knows("orders"));
         node.kill().await;
     }
+}
+
+/// The follower lacks the leader's last entry, so only the leader can end the outage.
+#[tokio::test]
+async fn writes_resume_soon_after_a_short_partition_of_the_last_two_nodes_timed() {
+    let mut nodes = three(|_| {}).await;
+    let leader = nodes.remove(leader(&nodes).await);
+    nodes.remove(0).kill().await;
+    leader.monitor("orders", 6379).await;
+    let address = nodes[0].address.clone();
+    let plan = nodes.remove(0).kill().await;
+    _ = tokio::time::timeout(
+        Duration::from_millis(1_500),
+        leader.handle.propose(monitor("users", 6380)),
+    )
+    .await;
+    let follower = TestNode::start(plan, listen_again(&address).await).await.unwrap();
+    let back = Instant::now();
+    until_true("the leader has its majority", || leader.handle.holds_lease()).await;
+    bench_limit("the rest of the outage", back.elapsed(), Duration::from_millis(1_500));
+    leader.monitor("carts", 6381).await;
+    leader.kill().await;
+    follower.kill().await;
 }

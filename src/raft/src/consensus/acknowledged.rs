@@ -12,15 +12,14 @@ use std::time::Duration;
 use cfgserver_io::{lock, watch};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::release::Release;
-use cfgserver_model::{NodeId, NodeWarnings, Term};
+use cfgserver_model::{NodeId, NodeWarnings, ProtectionWish, Term, is_default};
 use cfgserver_state::LEVEL;
-use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::leader_api::NodeFailure;
 use super::membership::matched;
-use super::shared::ConsensusCore;
+use super::shared::{ConsensusCore, borrow_metrics};
 use super::tuning::lease;
 use super::types::{Metrics, Vote};
 use crate::peers::RoundTrip;
@@ -43,6 +42,11 @@ pub(super) struct PeerSelfReport {
     pub(super) round_trip_ms: u64,
     pub(super) release: Release,
     pub(super) complaints: NodeWarnings,
+    /// Whether the node is in protected mode; `None` until it has caught up, and from versions before 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) protected: Option<bool>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) protection_wish: ProtectionWish,
 }
 
 /// Reply to a ping: the callee's own status, and the highest progress that it remembers of the
@@ -65,14 +69,25 @@ pub(super) struct DurableProgress {
     writes_vote: watch::Sender<bool>,
 }
 
+/// Guard for a vote that is being persisted. This node does not campaign meanwhile.
+pub(super) struct VoteWrite<'a>(&'a DurableProgress);
+
+impl Drop for VoteWrite<'_> {
+    fn drop(&mut self) {
+        self.0.writes_vote.send_replace(false);
+    }
+}
+
 impl DurableProgress {
     /// Subscribes to whether openraft's core is blocked persisting a vote.
     pub(super) fn watch_vote_write(&self) -> watch::Receiver<bool> {
         self.writes_vote.subscribe()
     }
 
-    pub(super) fn set_writing_vote(&self, now: bool) {
-        self.writes_vote.send_replace(now);
+    /// Marks openraft's core as blocked until the guard is dropped.
+    pub(super) fn begin_vote_write(&self) -> VoteWrite<'_> {
+        self.writes_vote.send_replace(true);
+        VoteWrite(self)
     }
 
     /// Records that a vote is durable.
@@ -105,13 +120,9 @@ impl PeerSelfReport {
     /// `other`.
     pub(super) fn merge(self, other: Self) -> Self {
         Self {
-            level: other.level,
-            lacks_room: other.lacks_room,
-            round_trip_ms: other.round_trip_ms,
-            release: other.release,
-            complaints: other.complaints,
             term: self.term.max(other.term),
             index: self.index.max(other.index),
+            ..other
         }
     }
 }
@@ -120,6 +131,7 @@ impl ConsensusCore {
     /// Returns the status that this node reports to its peers.
     pub(super) fn self_report(&self) -> PeerSelfReport {
         let committed = self.metrics().local_committed.map_or(0, |id| id.index);
+        let complaints = *lock(&self.complaints);
         PeerSelfReport {
             level: LEVEL,
             term: self.durable.term.load(Ordering::SeqCst),
@@ -127,7 +139,9 @@ impl ConsensusCore {
             lacks_room: self.store.room() != DiskSpace::Enough,
             round_trip_ms: self.round_trip.ms(),
             release: Release::CURRENT,
-            complaints: *lock(&self.complaints),
+            complaints,
+            protected: self.feed.ready().then(|| self.is_protected()),
+            protection_wish: self.protection.wish,
         }
     }
 
@@ -164,9 +178,8 @@ impl ConsensusCore {
         if own == RoundTrip::default() {
             return lease(own);
         }
-        let receiver = self.raft.metrics();
-        let metrics = receiver.borrow_watched();
-        let others = metrics.membership_config.voter_ids().filter(|id| *id != self.me);
+        let membership = borrow_metrics(&self.raft.metrics()).membership_config.clone();
+        let others = membership.voter_ids().filter(|id| *id != self.me);
         let shortest = others.map(|id| self.contacts.round_trip(id).unwrap_or_default()).min();
         lease(shortest.map_or(own, |shortest| shortest.min(own)))
     }

@@ -6,9 +6,9 @@
 //! as they are applied.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
-use cfgserver_io::{lock, watch};
+use cfgserver_io::{Guard, lock, watch};
 use cfgserver_model::{Event, Instant, Term};
 use cfgserver_state::{Command, Entry, State};
 
@@ -108,6 +108,7 @@ impl ApplyFeed {
         } else {
             self.open_if_reached(&mut gate);
         }
+        drop(gate);
         self.applied.send_replace(index);
     }
 
@@ -135,6 +136,7 @@ impl ApplyFeed {
         } else {
             self.open_if_reached(&mut gate);
         }
+        drop(gate);
         self.applied.send_replace(index);
     }
 
@@ -179,7 +181,7 @@ impl ApplyFeed {
         }
     }
 
-    fn gate(&self) -> MutexGuard<'_, ApplyFeedState> {
+    fn gate(&self) -> Guard<'_, ApplyFeedState> {
         lock(&self.gate)
     }
 }
@@ -198,11 +200,11 @@ mod tests {
 
     impl ApplySink for Counter {
         fn applied(&self, _: Arc<State>, _: Vec<Event>) {
-            self.0.lock().unwrap().0 += 1;
+            lock(&self.0).0 += 1;
         }
 
         fn replaced(&self, _: Arc<State>, _: Arc<State>) {
-            self.0.lock().unwrap().1 += 1;
+            lock(&self.0).1 += 1;
         }
     }
 
@@ -215,6 +217,7 @@ mod tests {
     fn state() -> State {
         let mut state = State::default();
         let command = Command::Found {
+            protected: false,
             level: 0,
             cluster: ClusterId("c".into()),
         };
@@ -226,7 +229,7 @@ mod tests {
     #[test]
     fn a_starting_node_tells_nothing_until_it_reached_what_it_heard_first() {
         let (sink, feed) = feed();
-        assert_eq!(*sink.0.lock().unwrap(), (0, 1), "the state from disk");
+        assert_eq!(*lock(&sink.0), (0, 1), "the state from disk");
         feed.applied(1, state(), Vec::new());
         feed.heard_from_leader(None, Instant(10));
         assert!(
@@ -237,12 +240,12 @@ mod tests {
         feed.heard_from_leader(Some(9), Instant(30));
         feed.applied(2, state(), Vec::new());
         assert!(!feed.ready());
-        assert_eq!(*sink.0.lock().unwrap(), (0, 1));
+        assert_eq!(*lock(&sink.0), (0, 1));
         feed.applied(3, state(), Vec::new());
         assert!(feed.ready());
-        assert_eq!(*sink.0.lock().unwrap(), (0, 2), "one difference");
+        assert_eq!(*lock(&sink.0), (0, 2), "one difference");
         feed.applied(4, state(), Vec::new());
-        assert_eq!(*sink.0.lock().unwrap(), (1, 2));
+        assert_eq!(*lock(&sink.0), (1, 2));
     }
 
     #[test]
@@ -253,7 +256,7 @@ mod tests {
         assert!(!feed.ready());
         feed.tick(Instant(GRACE_MS));
         assert!(feed.ready());
-        assert_eq!(*sink.0.lock().unwrap(), (0, 2));
+        assert_eq!(*lock(&sink.0), (0, 2));
     }
 
     #[test]
@@ -283,7 +286,7 @@ mod tests {
         feed.heard_from_leader(Some(0), Instant(0));
         assert!(feed.ready());
         feed.replaced(7, state());
-        assert_eq!(*sink.0.lock().unwrap(), (0, 3));
+        assert_eq!(*lock(&sink.0), (0, 3));
         assert_eq!(*feed.watch_applied().borrow(), 7);
     }
 }

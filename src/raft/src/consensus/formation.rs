@@ -24,7 +24,7 @@ use super::identity::{MembershipOrigin, NodeIdentity, generate_cluster_id};
 use super::leader_api::NodeFailure;
 use super::records::{decode, encode};
 use super::shared::{ClusterJoinMode, ConsensusCore};
-use crate::peers::{Call, CallError, Links};
+use crate::peers::{Call, CallError, HandshakeRefusal, Links};
 
 /// Timeout for one bootstrap or membership call to a peer.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,6 +83,23 @@ pub(super) fn existing_cluster_conflict(id: Option<NodeId>, address: &str, probe
     Some(format!(
         "this node is empty, but node{name} at {address} already belongs to cluster {cluster}; start a new node with --join and a new id"
     ))
+}
+
+/// Whether a starting node has a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeData {
+    Empty,
+    Present,
+}
+
+/// Returns why this node must exit, if the refusals of its `peers` show that the fault is its own. A single refusal may
+/// be the fault of that peer, such as a wrong secret, and an exit is final: service managers do not restart after it.
+pub(super) fn fatal_refusal(refusals: &[(String, HandshakeRefusal)], peers: usize, data: NodeData) -> Option<String> {
+    let is_proof =
+        |refusal: &HandshakeRefusal| refusal.is_removed() || (data == NodeData::Empty && refusal.is_about_data());
+    let proof = refusals.iter().find(|(_, refusal)| is_proof(refusal));
+    let (address, refusal) = proof.or(refusals.first().filter(|_| refusals.len() * 2 > peers))?;
+    Some(format!("the node at {address} refused: {refusal}"))
 }
 
 impl ConsensusCore {
@@ -190,19 +207,13 @@ impl ConsensusCore {
         });
         let mut nodes = BTreeMap::from([(self.me, self.node.clone())]);
         let mut missing = BTreeMap::new();
-        let mut refusals = 0;
+        let mut refusals = Vec::new();
         for (id, address, answer) in join_all(questions).await {
             match answer {
                 Err(CallError::Refused(_)) if defects::is_on(Mutation::EmptyNodeFounds) => {}
                 Err(CallError::Refused(refusal)) => {
-                    refusals += 1;
-                    // A single refusal may be the fault of that peer; when most of them refuse, it is this node's.
-                    if refusals * 2 > founders.len() - 1 {
-                        return Err(BootstrapBlocker::Refused(format!(
-                            "the node at {address} refused: {refusal}"
-                        )));
-                    }
                     missing.insert(id, refusal.to_string());
+                    refusals.push((address.clone(), refusal));
                 }
                 // A defect for tests: nodes with data are ignored.
                 Ok(probed) if probed.initialised && defects::is_on(Mutation::EmptyNodeFounds) => {}
@@ -219,6 +230,9 @@ impl ConsensusCore {
                 }
                 Err(error) => _ = missing.insert(id, error.to_string()),
             }
+        }
+        if let Some(reason) = fatal_refusal(&refusals, founders.len() - 1, NodeData::Empty) {
+            return Err(BootstrapBlocker::Refused(reason));
         }
         if !missing.is_empty() {
             return Err(BootstrapBlocker::Nodes(missing));

@@ -116,6 +116,9 @@ impl RaftHandle {
     /// Returns `base` with the Raft, peer and disk fields filled in.
     pub fn status(&self, base: &NodeStatus) -> NodeStatus {
         let metrics = self.core.metrics();
+        // Read before the protection, so that a ready node has that of its cluster.
+        let ready = self.core.feed.ready();
+        let complaints = *lock(&self.core.complaints);
         NodeStatus {
             role: role(&metrics),
             leader: self.heard_leader(&metrics),
@@ -124,10 +127,12 @@ impl RaftHandle {
             last_log: metrics.last_log_index.unwrap_or(0),
             contact_ms: self.contact_ms(&metrics),
             peers: self.peers(&metrics),
-            ready: self.core.feed.ready(),
+            ready,
+            protected: self.core.is_protected(),
+            lacks_lease: metrics.state == ServerState::Leader && !self.core.holds_lease(),
             disk_free: self.core.store.free_bytes(),
             lacks_room: self.core.store.room() != DiskSpace::Enough,
-            complaints: *lock(&self.core.complaints),
+            complaints,
             ..base.clone()
         }
     }
@@ -171,9 +176,11 @@ impl RaftHandle {
             matched: matched(metrics, id),
             contact_ms,
             down: silent_ms.is_some_and(|ms| ms > PEER_DOWN_MS),
+            cannot_call: self.core.contacts.cannot_call(id, self.core.clock.now()),
             release: self.core.contacts.release(id),
             lacks_room: self.core.contacts.is_low_on_disk(id),
             complaints: self.core.contacts.complaints(id),
+            protected: self.core.contacts.acknowledged(id).and_then(|report| report.protected),
         }
     }
 

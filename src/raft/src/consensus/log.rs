@@ -104,10 +104,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             return self.store.put(MetaKey::Vote, encode(vote));
         }
-        self.durable.set_writing_vote(true);
-        let written = put_durable(self.store.as_ref(), MetaKey::Vote, encode(vote))?.await;
-        self.durable.set_writing_vote(false);
-        written?;
+        let writing = self.durable.begin_vote_write();
+        put_durable(self.store.as_ref(), MetaKey::Vote, encode(vote))?.await?;
+        drop(writing);
         self.durable.voted(vote);
         Ok(())
     }

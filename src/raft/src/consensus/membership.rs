@@ -1,15 +1,14 @@
-//! Membership changes and leadership transfer, executed on the leader.
+//! Membership changes, executed on the leader.
 //!
 //! `monitors` copies the committed membership into the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
-use cfgserver_model::{Node, NodeId, NodeRole, OrderBy, RequestedBy};
+use cfgserver_model::{Node, NodeId, NodeRole, RequestedBy};
 use cfgserver_state::State;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};
@@ -29,15 +28,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a new membership to appear in the replicated state.
 const STATE_UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
-const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-const ORDERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the remaining voters to respond before a voter is removed.
 const REMAINING_VOTERS_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for a successor to answer over a new connection, which takes four round trips. With
-/// less, a leader could neither hand over nor be removed on high-latency links.
-const SUCCESSOR_PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A voter that responded within this time is preferred as a successor.
-const RECENT_ACK: Duration = Duration::from_secs(1);
 /// Interval for polling Raft's metrics while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -63,18 +55,28 @@ fn removable(metrics: &Metrics, id: NodeId) -> Result<Node, WriteError> {
     Ok(node.clone())
 }
 
-fn refused(text: impl Into<String>) -> WriteError {
+pub(super) fn refused(text: impl Into<String>) -> WriteError {
     WriteError::Refused(text.into())
 }
 
 impl ConsensusCore {
     /// Executes a membership change or leadership transfer. Fails with `NoLeader` unless this node
     /// leads.
+    ///
+    /// A change takes several entries, so it runs in a task of its own. Otherwise a forwarding node that vanishes would
+    /// leave a node half added or half removed: a learner for good.
     pub(super) async fn administer(
         self: &Arc<Self>,
         request: AdminRequest,
         by: RequestedBy,
     ) -> Result<WriteReply, WriteError> {
+        let (core, stopping) = (self.clone(), self.tasks.stopping());
+        let change = async move { stopping.run_until_cancelled(core.carry_out(request, by)).await };
+        let result = self.runtime.run(&self.tasks, "raft-admin", change).await;
+        result.flatten().unwrap_or(Err(WriteError::Unknown))
+    }
+
+    async fn carry_out(self: &Arc<Self>, request: AdminRequest, by: RequestedBy) -> Result<WriteReply, WriteError> {
         if !self.leadership.borrow().is_leader {
             return Err(WriteError::NoLeader);
         }
@@ -136,9 +138,11 @@ impl ConsensusCore {
             return Err(refused(format!("no node {id}")));
         };
         if known.address != address {
-            // The handshake refuses another node, and another data directory.
-            let probed = probe(&self.links, Some(id), &address).await;
-            probed.map_err(|error| refused(format!("node {id} at {address}: {error}")))?;
+            // The handshake refuses another node, another data directory, and a connection of this node to itself.
+            if (id, &address) != (self.me, &self.node.address) {
+                let probed = probe(&self.links, Some(id), &address).await;
+                probed.map_err(|error| refused(format!("node {id} at {address}: {error}")))?;
+            }
             self.set_address(id, known.clone(), &address).await?;
         }
         self.await_told(|state| state.nodes().get(&id).is_some_and(|node| node.address == address))
@@ -340,73 +344,7 @@ impl ConsensusCore {
         }
     }
 
-    /// Transfers leadership to `to`, or to the most up-to-date live voter.
-    pub(super) async fn hand_over(&self, to: Option<NodeId>) -> Result<(), WriteError> {
-        let metrics = self.metrics();
-        if metrics.state != ServerState::Leader {
-            return Err(WriteError::NoLeader);
-        }
-        if to == Some(self.me) {
-            return Ok(());
-        }
-        let successors = match to {
-            Some(to) if metrics.membership_config.voter_ids().any(|id| id == to) => vec![to],
-            Some(to) => return Err(refused(format!("node {to} is not a voter"))),
-            None => successors(self.me, &metrics),
-        };
-        let to = self.first_alive(&successors, &metrics).await?;
-        self.await_caught_up(to, TAKE_OVER_TIMEOUT).await?;
-        self.handing_over.store(metrics.current_term, Ordering::SeqCst);
-        self.await_orders().await?;
-        let triggered = self.raft.trigger().transfer_leader(to).await;
-        triggered.map_err(|_| WriteError::Unknown)?;
-        let gone = |metrics: &Metrics| metrics.current_leader.is_some_and(|leader| leader != self.me);
-        match self.await_metrics(self.round_trip.scale(TAKE_OVER_TIMEOUT), gone).await {
-            true => Ok(()),
-            false => {
-                warn!(target: "cfgserver::raft", to, "leadership transfer timed out");
-                Err(refused(format!("node {to} did not take over in time")))
-            }
-        }
-    }
-
-    /// Returns the first of these voters that answers a ping now. Transferring to a dead node
-    /// leaves the cluster leaderless until the next election, and a recent acknowledgement does not
-    /// prove that a node is alive.
-    async fn first_alive(&self, voters: &[NodeId], metrics: &Metrics) -> Result<NodeId, WriteError> {
-        let mut refusal = refused("no other voter can take over");
-        for id in voters {
-            let Some(node) = metrics.membership_config.get_node(id) else {
-                continue;
-            };
-            // A new connection: one that is open may belong to a process that has ended since.
-            let contact = self.links.one_off(Some(*id), &node.address);
-            match contact.call(Call::Ping, Vec::new(), SUCCESSOR_PING_TIMEOUT).await {
-                Ok(_) => return Ok(*id),
-                Err(error) => refusal = refused(format!("node {id} at {} cannot take over: {error}", node.address)),
-            }
-        }
-        Err(refusal)
-    }
-
-    /// Waits until no order is in flight, so that none can arrive after the successor's. No new
-    /// orders are sent meanwhile.
-    async fn await_orders(&self) -> Result<(), WriteError> {
-        let under_way = || {
-            self.leader_api
-                .get()
-                .map_or(0, |leader_api| leader_api.orders_under_way())
-        };
-        match self.await_metrics(ORDERS_TIMEOUT, |_| under_way() == 0).await {
-            true => Ok(()),
-            false => {
-                self.handing_over.store(0, Ordering::SeqCst);
-                Err(refused("commands to instances are still in flight"))
-            }
-        }
-    }
-
-    async fn await_caught_up(&self, id: NodeId, limit: Duration) -> Result<(), WriteError> {
+    pub(super) async fn await_caught_up(&self, id: NodeId, limit: Duration) -> Result<(), WriteError> {
         let goal = self.metrics().last_log_index;
         let caught_up = |metrics: &Metrics| matched(metrics, id) >= goal;
         match self.await_metrics(limit, caught_up).await {
@@ -415,7 +353,7 @@ impl ConsensusCore {
         }
     }
 
-    async fn await_metrics(&self, limit: Duration, holds: impl Fn(&Metrics) -> bool) -> bool {
+    pub(super) async fn await_metrics(&self, limit: Duration, holds: impl Fn(&Metrics) -> bool) -> bool {
         let until = self.clock.now().plus(limit.as_millis() as u64);
         while self.clock.now() < until {
             if holds(&self.metrics()) {
@@ -429,11 +367,16 @@ impl ConsensusCore {
     /// Waits until the applied state satisfies `holds`.
     async fn await_told(&self, holds: impl Fn(&State) -> bool) -> Result<WriteReply, WriteError> {
         let mut applied = self.feed.watch_applied();
-        let told = applied.wait_for(|_| holds(&self.feed.state()));
-        match tokio::time::timeout(STATE_UPDATE_TIMEOUT, told).await {
-            Ok(Ok(_)) => Ok(done(self.feed.state().revision())),
-            _ => Err(WriteError::Unknown),
-        }
+        let told = async {
+            loop {
+                let state = self.feed.state();
+                if holds(&state) {
+                    return Ok(done(state.revision()));
+                }
+                applied.changed().await.map_err(|_| WriteError::Unknown)?;
+            }
+        };
+        within(STATE_UPDATE_TIMEOUT, told).await?
     }
 }
 
@@ -460,7 +403,7 @@ pub(super) fn matched(metrics: &Metrics, id: NodeId) -> Option<u64> {
 }
 
 /// Whether a node answered a request that this leader sent at most `age` ago.
-fn answered(metrics: &Metrics, id: NodeId, age: Duration) -> bool {
+pub(super) fn answered(metrics: &Metrics, id: NodeId, age: Duration) -> bool {
     since_answer(metrics, id).is_some_and(|since| since < age)
 }
 
@@ -479,13 +422,4 @@ fn stays(id: NodeId, silent: &[NodeId]) -> String {
         "cannot remove node {id}: no write would succeed without it, because these voters cannot be reached: {silent}; start or remove \
          them first"
     )
-}
-
-/// Returns the other voters, best successor first: responsive ones, then those with the longest
-/// log.
-pub(super) fn successors(me: NodeId, metrics: &Metrics) -> Vec<NodeId> {
-    let mut voters: Vec<_> = metrics.membership_config.voter_ids().filter(|id| *id != me).collect();
-    let rank = |id| (answered(metrics, id, RECENT_ACK), matched(metrics, id), id);
-    voters.order_by_key(|id| std::cmp::Reverse(rank(*id)));
-    voters
 }

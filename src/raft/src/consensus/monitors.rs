@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::lock;
-use cfgserver_model::{CollectMap, Instant, NodeId};
-use cfgserver_state::{Command, LEVEL};
+use cfgserver_io::watchdog::Pulse;
+use cfgserver_model::{CollectMap, Instant, NodeId, ProtectionWish};
+use cfgserver_state::{Command, LEVEL, PROTECTION_LEVEL};
 use futures_util::future::{BoxFuture, join_all};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -18,7 +19,7 @@ use super::leader_api::{Leadership, NodeFailure};
 use super::levels::CommonLevelTracker;
 use super::membership::is_joint;
 use super::records::{decode, encode};
-use super::shared::{ConsensusCore, nodes_of};
+use super::shared::{ConsensusCore, borrow_metrics, nodes_of};
 use super::types::Metrics;
 use crate::peers::{Call, CallError, LinkPurpose};
 
@@ -38,13 +39,14 @@ type Task = fn(&ConsensusCore) -> BoxFuture<'_, ()>;
 
 impl ConsensusCore {
     /// Spawns the background tasks on the Raft runtime.
-    pub(super) fn spawn_monitors(self: &Arc<Self>) {
-        let tasks: [(&'static str, Task); 6] = [
+    pub(super) fn spawn_monitors(self: &Arc<Self>, pulse: Pulse) {
+        let tasks: [(&'static str, Task); 7] = [
             ("raft-metrics", |core| Box::pin(core.follow_metrics())),
             ("raft-members", |core| Box::pin(core.reconcile())),
             ("raft-ready", |core| Box::pin(core.watch_grace())),
             ("raft-elections", |core| Box::pin(core.govern_elections())),
             ("raft-room", |core| Box::pin(core.hand_over_on_low_disk())),
+            ("raft-reach", |core| Box::pin(core.hand_over_when_unreachable())),
             ("raft-ping", |core| Box::pin(core.ping_peers())),
         ];
         for (name, task) in tasks {
@@ -52,13 +54,18 @@ impl ConsensusCore {
             let task = self.tasks.until_stopped(async move { task(&core).await });
             self.tasks.spawn_on(name, self.runtime.handle(), task);
         }
+        let core = self.clone();
+        let watching = self
+            .tasks
+            .until_stopped(async move { core.watch_apply_loop(pulse).await });
+        self.tasks.spawn_on("raft-pulse", self.runtime.handle(), watching);
     }
 
     async fn follow_metrics(&self) {
         let mut receiver = self.raft.metrics();
         let mut noted = None;
         loop {
-            let metrics = receiver.borrow_watched().clone();
+            let metrics = borrow_metrics(&receiver).clone();
             if let Err(fatal) = &metrics.running_state {
                 if self.tasks.stopping().is_cancelled() {
                     return;
@@ -117,21 +124,27 @@ impl ConsensusCore {
         self.contacts.set_members(&others, self.clock.now());
     }
 
-    /// On the leader: records Raft's membership and the id of the cluster in the replicated state.
+    /// On the leader: records Raft's membership, and the cluster's id and protection, in the replicated state.
     async fn reconcile(&self) {
         let mut receiver = self.raft.metrics();
         let mut membership = self.raft.server_metrics();
         let mut leadership = self.leadership.subscribe();
         let mut understood = CommonLevelTracker::default();
+        // Older nodes drop the record of protection, so it is repeated when the last one has been upgraded.
+        let mut all_know_protection = false;
         loop {
             let leads = leadership.borrow_and_update().is_leader;
-            let metrics = receiver.borrow_watched().clone();
+            let metrics = borrow_metrics(&receiver).clone();
             let now = self.clock.now();
             let common = self.common_level(&metrics).filter(|_| leads);
             understood.observe(common, self.hears_all(&metrics, now), now);
             let level = understood.level_to_raise(self.feed.state().header(), now);
             let raise = level.map(|level| Command::Raise { level });
-            if leads && let Some(command) = self.untold(&metrics).or(raise) {
+            let all_keep_protection = common >= Some(PROTECTION_LEVEL);
+            all_know_protection &= all_keep_protection;
+            let repeats_protection = all_keep_protection && !all_know_protection;
+            if leads && let Some(command) = self.untold(&metrics, repeats_protection).or(raise) {
+                let tells_protection = matches!(command, Command::Found { protected: true, .. });
                 let by = match &command {
                     Command::Nodes { .. } => lock(&self.members_by).clone(),
                     Command::Raise { level } => {
@@ -143,6 +156,8 @@ impl ConsensusCore {
                 if let Err(error) = self.propose(command, by).await {
                     warn!(target: "cfgserver::raft", %error, "members or level not recorded yet");
                     tokio::time::sleep(RETRY_BACKOFF).await;
+                } else if tells_protection {
+                    all_know_protection = all_keep_protection;
                 }
                 continue;
             }
@@ -172,18 +187,43 @@ impl ConsensusCore {
         nodes.all(|(id, _)| *id == self.me || is_heard(*id))
     }
 
-    /// Returns the command that records a membership or cluster id still missing from the
+    /// Returns the command that records a membership, cluster id or protection still missing from the
     /// replicated state.
-    fn untold(&self, metrics: &Metrics) -> Option<Command> {
+    fn untold(&self, metrics: &Metrics, repeats_protection: bool) -> Option<Command> {
         let state = self.feed.state();
         let settled = !is_joint(metrics) && is_committed(metrics);
         let nodes = nodes_of(metrics);
         if settled && *state.nodes() != nodes {
             return Some(Command::Nodes { nodes });
         }
-        let cluster = self.local.cluster().filter(|_| state.header().cluster.is_none());
-        let level = LEVEL;
-        cluster.map(|cluster| Command::Found { cluster, level })
+        let header = state.header();
+        let wish_of = |id: &NodeId| match self.contacts.acknowledged(*id) {
+            _ if *id == self.me => self.protection.wish,
+            report => report.unwrap_or_default().protection_wish,
+        };
+        let wishes: Vec<ProtectionWish> = nodes.keys().map(wish_of).collect();
+        let protected = header.protected || ProtectionWish::prevails(&wishes);
+        let may_be_dropped = repeats_protection && header.level < PROTECTION_LEVEL;
+        let is_untold = header.cluster.is_none() || (protected && (!header.protected || may_be_dropped));
+        let cluster = self.local.cluster().filter(|_| is_untold)?;
+        Some(Command::Found {
+            cluster,
+            level: LEVEL,
+            protected,
+        })
+    }
+
+    /// Beats the pulse while Raft's core answers, and no committed entry is waiting to be applied. The state machine
+    /// beats it for each entry.
+    async fn watch_apply_loop(&self, pulse: Pulse) {
+        while self.raft.with_raft_state(|_| ()).await.is_ok() {
+            let metrics = self.metrics();
+            let committed = metrics.local_committed.map(|id| id.index).min(metrics.last_log_index);
+            if metrics.last_applied.map(|id| id.index) >= committed {
+                pulse.beat();
+            }
+            pulse.due().await;
+        }
     }
 
     async fn watch_grace(&self) {
@@ -218,14 +258,14 @@ impl ConsensusCore {
         let link = self.links.get(id, &address, LinkPurpose::Election);
         match link.call(Call::Ping, encode(&self.self_report()), PING_TIMEOUT).await {
             Ok(answer) => {
-                self.contacts.heard(id, self.clock.now());
+                self.contacts.answered_by(id, self.clock.now());
                 // Nodes of the first release answer with nothing.
                 let answer: PeerPingReply = decode(&answer).unwrap_or_default();
                 self.record_peer_report(id, answer.own);
                 self.check_stale_data_dir(id, answer.yours);
             }
             Err(CallError::Refused(refusal)) if refusal.is_removed() => self.fail(NodeFailure::Removed),
-            Err(_) => {}
+            Err(_) => self.contacts.missed(id),
         }
     }
 }

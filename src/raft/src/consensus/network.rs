@@ -13,7 +13,6 @@ use cfgserver_model::{Node, NodeId};
 use futures_util::future::{Either, select};
 use futures_util::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -27,7 +26,7 @@ use tokio::time::Sleep;
 
 use super::elections::Elections;
 use super::records::{decode, encode};
-use super::shared::led_majority_ms;
+use super::shared::{borrow_metrics, led_majority_ms};
 use super::types::{MetricsReceiver, Snapshot, TypeConfig, Vote};
 use super::wire::{AppendBody, AppendedRange, SnapshotChunk, TransferBody, VoteBody, digest};
 use crate::peers::{Call, CallError, Link, LinkPurpose, Links, PendingPeerReply};
@@ -117,17 +116,16 @@ impl Network {
     /// Returns the link to the peer's current address. openraft keeps its client even after the
     /// node has moved.
     fn link(&self, purpose: LinkPurpose) -> Link {
-        let metrics = self.pulse.get().map(|metrics| metrics.borrow_watched());
-        let node = metrics
-            .as_ref()
-            .and_then(|metrics| metrics.membership_config.get_node(&self.target));
+        let metrics = self.pulse.get();
+        let membership = metrics.map(|metrics| borrow_metrics(metrics).membership_config.clone());
+        let node = membership.as_ref().and_then(|members| members.get_node(&self.target));
         let address = node.map_or(&self.address, |node| &node.address);
         self.links.get(self.target, address, purpose)
     }
 
     fn append_body(&self, request: AppendEntriesRequest<TypeConfig>) -> AppendBody {
         let metrics = self.pulse.get();
-        let majority_ms = metrics.and_then(|metrics| led_majority_ms(&metrics.borrow_watched()));
+        let majority_ms = metrics.and_then(|metrics| led_majority_ms(&borrow_metrics(metrics)));
         let mut body = AppendBody::new(request, majority_ms);
         body.heartbeat = self.purpose == LinkPurpose::Heartbeat;
         body

@@ -31,7 +31,8 @@ pub struct Survivor {
     pub node: NodeId,
     /// Addresses of the other nodes, which can never rejoin with their data.
     pub lost: BTreeMap<NodeId, String>,
-    pub groups: usize,
+    /// The quorum of each group.
+    pub quorums: Vec<u32>,
     /// Number of log entries that the node did not know to be committed.
     pub unconfirmed: u64,
 }
@@ -85,7 +86,7 @@ impl SurvivorData {
         Survivor {
             node: identity.node_id,
             lost: self.others.clone(),
-            groups: self.state.group_count(),
+            quorums: self.state.groups().map(|group| group.config.quorum).collect(),
             unconfirmed: self.unconfirmed,
         }
     }

@@ -12,7 +12,7 @@ use cfgserver_model::{DurationMs, NodeId};
 use tracing::{info, warn};
 
 use super::handle::PEER_DOWN_MS;
-use super::membership::successors;
+use super::handover::successors;
 use super::requests::LowDiskPolicy;
 use super::shared::ConsensusCore;
 use crate::storage::DiskSpace;

@@ -1,7 +1,7 @@
 //! State shared by the modules of a Raft node. This is not openraft's own core.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -10,19 +10,24 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, watch};
+use cfgserver_model::locks::Checked;
 use cfgserver_model::release::Release;
-use cfgserver_model::{CollectMap, DurationMs, Instant, Node, NodeId, NodeRole, NodeWarnings, RequestedBy, Term};
+use cfgserver_model::{
+    CollectMap, DurationMs, Instant, Node, NodeId, NodeProtection, NodeRole, NodeWarnings, RequestedBy, Term,
+};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 
 use super::acknowledged::{DurableProgress, PeerSelfReport};
 use super::elections::Elections;
 use super::feed::ApplyFeed;
+use super::handle::PEER_DOWN_MS;
+use super::handover::Handovers;
 use super::identity::NodeIdentity;
 use super::leader_api::{LeaderApi, Leadership, NodeFailure};
 use super::recent_names::RecentGroupNames;
 use super::sequences::GroupNameLocks;
-use super::types::{Metrics, RaftNode, SnapshotMeta};
+use super::types::{Metrics, MetricsReceiver, RaftNode, SnapshotMeta};
 use crate::peers::{Links, LocalPeerIdentity, RoundTrip};
 use crate::storage::Store;
 
@@ -58,9 +63,8 @@ pub(crate) struct ConsensusCore {
     pub(super) complaints: Mutex<NodeWarnings>,
     /// Author of the last membership change during this node's leadership.
     pub(super) members_by: Mutex<RequestedBy>,
-    /// The term in which this node is transferring leadership. It sends no more orders in that
-    /// term.
-    pub(super) handing_over: AtomicU64,
+    pub(super) handovers: Handovers,
+    pub(super) protection: NodeProtection,
     /// Group names that were removed or monitored within the last few seconds.
     pub(super) recent_names: Arc<Mutex<RecentGroupNames>>,
     pub(super) name_locks: GroupNameLocks,
@@ -92,6 +96,8 @@ pub(super) struct Contacts {
 pub(super) struct Contact {
     pub(super) known_since: Instant,
     pub(super) last_heard: Option<Instant>,
+    /// How many pings in a row the peer has answered since it last called this node, and when it answered the first.
+    one_way: Option<(u32, Instant)>,
     /// The peer's last report, with the highest term and index it ever reported.
     acknowledged: Option<PeerSelfReport>,
 }
@@ -101,15 +107,43 @@ impl Contact {
         Self {
             known_since: now,
             last_heard: None,
+            one_way: None,
             acknowledged: None,
         }
     }
 }
 
 impl Contacts {
-    pub(super) fn heard(&self, id: NodeId, now: Instant) {
-        let mut peers = lock(&self.peers);
-        peers.entry(id).or_insert_with(|| Contact::new(now)).last_heard = Some(now);
+    fn update(&self, id: NodeId, now: Instant, change: impl FnOnce(&mut Contact)) {
+        change(lock(&self.peers).entry(id).or_insert_with(|| Contact::new(now)));
+    }
+
+    /// Records a request from a peer.
+    pub(super) fn called_by(&self, id: NodeId, now: Instant) {
+        self.update(id, now, |peer| (peer.last_heard, peer.one_way) = (Some(now), None));
+    }
+
+    /// Records a peer's reply to a ping.
+    pub(super) fn answered_by(&self, id: NodeId, now: Instant) {
+        self.update(id, now, |peer| {
+            let (pings, since) = peer.one_way.unwrap_or((0, now));
+            (peer.last_heard, peer.one_way) = (Some(now), Some((pings.saturating_add(1), since)));
+        });
+    }
+
+    /// Records that a peer has not answered a ping.
+    pub(super) fn missed(&self, id: NodeId) {
+        if let Some(peer) = lock(&self.peers).get_mut(&id) {
+            peer.one_way = None;
+        }
+    }
+
+    /// Whether a peer answers this node, but cannot connect to it. Its own pings would arrive once a second. Both the
+    /// pings and the time count, because this node pings more often at its start, and not at all while it is paused.
+    pub(super) fn cannot_call(&self, id: NodeId, now: Instant) -> bool {
+        const PINGS_MAX: u32 = 3;
+        let one_way = self.peer(id).and_then(|peer| peer.one_way);
+        one_way.is_some_and(|(pings, since)| pings > PINGS_MAX && now.since(since) > PEER_DOWN_MS)
     }
 
     /// Counts an attempt, and returns whether the first entry of `term` may be answered before it
@@ -156,7 +190,8 @@ impl Contacts {
         known
     }
 
-    fn acknowledged(&self, id: NodeId) -> Option<PeerSelfReport> {
+    /// Returns a peer's last report about itself.
+    pub(super) fn acknowledged(&self, id: NodeId) -> Option<PeerSelfReport> {
         self.peer(id)?.acknowledged
     }
 
@@ -203,19 +238,19 @@ impl Contacts {
 impl ConsensusCore {
     /// Returns a copy of openraft's current metrics.
     pub(super) fn metrics(&self) -> Metrics {
-        self.raft.metrics().borrow_watched().clone()
+        borrow_metrics(&self.raft.metrics()).clone()
     }
 
     /// Whether this node leads and a majority answered within the lease.
     pub(super) fn holds_lease(&self) -> bool {
         let lease = self.lease();
-        let receiver = self.raft.metrics();
-        let metrics = receiver.borrow_watched();
         // After a stall this node may be elected again before it has caught up with the terms in between.
         let leadership = *self.leadership.borrow();
+        let receiver = self.raft.metrics();
+        let metrics = borrow_metrics(&receiver);
         let leads =
             metrics.state == ServerState::Leader && leadership.is_leader && leadership.term == metrics.current_term;
-        if !leads || metrics.running_state.is_err() || self.is_handing_over(metrics.current_term) {
+        if !leads || metrics.running_state.is_err() || self.handovers.block_orders(metrics.current_term) {
             return false;
         }
         let mut voters = metrics.membership_config.voter_ids();
@@ -232,15 +267,17 @@ impl ConsensusCore {
 
     /// How long ago a majority answered a leader, as far as this node knows; `None`: never.
     pub(super) fn majority_ms(&self) -> Option<DurationMs> {
-        let own_ms = led_majority_ms(&self.raft.metrics().borrow_watched());
+        let own_ms = led_majority_ms(&borrow_metrics(&self.raft.metrics()));
         let heard = self.contacts.majority();
         let heard_ms = heard.map(|heard| self.clock.now().since(heard));
         own_ms.into_iter().chain(heard_ms).min()
     }
 
-    /// Whether this node is transferring its leadership of `term`.
-    pub(super) fn is_handing_over(&self, term: Term) -> bool {
-        self.handing_over.load(Ordering::SeqCst) == term
+    /// Whether this node is in protected mode.
+    pub(super) fn is_protected(&self) -> bool {
+        let state = self.feed.state();
+        let header = state.header();
+        self.protection.is_on(header.cluster.as_ref().map(|_| header.protected))
     }
 
     /// Signals that the process must exit. Only the first failure is kept.
@@ -257,9 +294,15 @@ impl ConsensusCore {
 
     pub(super) fn address_of(&self, id: NodeId) -> Option<String> {
         let receiver = self.raft.metrics();
-        let metrics = receiver.borrow_watched();
+        let metrics = borrow_metrics(&receiver);
         metrics.membership_config.get_node(&id).map(|node| node.address.clone())
     }
+}
+
+/// Borrows openraft's metrics. Its core blocks until they are released, so this counts as a lock.
+#[track_caller]
+pub(super) fn borrow_metrics(receiver: &MetricsReceiver) -> Checked<impl Deref<Target = Metrics>> {
+    Checked::acquire::<Metrics>(|| receiver.borrow_watched())
 }
 
 /// Returns how long ago a majority acknowledged this node as leader, or `None` if it does not lead

@@ -98,7 +98,7 @@ pub(crate) struct SimulatedHostWatch;
 impl Watch for SimulatedHostWatch {
     type Sender<T: OptionalSend + OptionalSync> = watch::Sender<T>;
     type Receiver<T: OptionalSend + OptionalSync> = watch::Receiver<T>;
-    type Ref<'a, T: OptionalSend + 'a> = tokio::sync::watch::Ref<'a, T>;
+    type Ref<'a, T: OptionalSend + 'a> = watch::Ref<'a, T>;
 
     fn channel<T: OptionalSend + OptionalSync>(value: T) -> (Self::Sender<T>, Self::Receiver<T>) {
         watch::channel(value)
@@ -114,7 +114,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<SimulatedHostWatch, T> for watc
         watch::Sender::send_if_modified(self, modify)
     }
 
-    fn borrow_watched(&self) -> tokio::sync::watch::Ref<'_, T> {
+    fn borrow_watched(&self) -> watch::Ref<'_, T> {
         self.borrow()
     }
 
@@ -128,11 +128,11 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<SimulatedHostWatch, T> for wa
         watch::Receiver::changed(self).await.map_err(|_| RecvError(()))
     }
 
-    fn borrow_watched(&self) -> tokio::sync::watch::Ref<'_, T> {
+    fn borrow_watched(&self) -> watch::Ref<'_, T> {
         self.borrow()
     }
 
-    fn borrow_and_update(&mut self) -> tokio::sync::watch::Ref<'_, T> {
+    fn borrow_and_update(&mut self) -> watch::Ref<'_, T> {
         watch::Receiver::borrow_and_update(self)
     }
 }

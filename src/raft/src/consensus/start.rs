@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -13,15 +12,15 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_io::watch;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Node, NodeId, NodeRole};
+use cfgserver_model::{Node, NodeId, NodeProtection, NodeRole};
 use futures_util::future::join_all;
-use openraft::async_runtime::watch::WatchReceiver;
 use tracing::{info, warn};
 
 use super::elections::{Elections, restart_vote_delay};
 use super::feed::{ApplyFeed, ApplySink};
-use super::formation::{existing_cluster_conflict, probe};
+use super::formation::{NodeData, existing_cluster_conflict, fatal_refusal, probe};
 use super::handle::RaftHandle;
+use super::handover::Handovers;
 use super::identity::{MembershipOrigin, NodeIdentity};
 use super::leader_api::Leadership;
 use super::log::LogStore;
@@ -53,6 +52,7 @@ pub struct StartOptions {
     /// How to connect to other nodes by TLS; `None` for plain connections.
     pub tls: Option<TlsClient>,
     pub tuning: Tuning,
+    pub protection: NodeProtection,
 }
 
 /// How an empty Raft node bootstraps or joins a cluster.
@@ -144,7 +144,9 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
     let elections = Arc::new(Elections::new(options.node_id, now.plus(bound_ms)));
     let log = LogStore::new(options.store.clone());
     let durable = log.durable()?;
-    let raft = start_raft(&options, &runtime, &links, loaded, feed.clone(), elections.clone(), log).await?;
+    let machine = StateMachine::new(options.store.clone(), loaded, feed.clone(), options.clock)?;
+    let pulse = machine.pulse();
+    let raft = start_raft(&options, &runtime, &links, machine, elections.clone(), log).await?;
     let core = Arc::new(ConsensusCore {
         me: options.node_id,
         node,
@@ -170,11 +172,12 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
         changing: tokio::sync::Mutex::new(()),
         complaints: Mutex::default(),
         members_by: Mutex::default(),
-        handing_over: AtomicU64::new(0),
+        handovers: Handovers::default(),
+        protection: options.protection,
         recent_names: lately,
         name_locks: GroupNameLocks::default(),
     });
-    core.spawn_monitors();
+    core.spawn_monitors(pulse);
     begin(&core).await?;
     let service = Arc::new(RaftService(core.clone()));
     let acceptor = Acceptor::new(local, service, core.runtime.handle().clone(), tasks);
@@ -279,33 +282,26 @@ async fn look_around(options: &StartOptions, links: &Links, loaded: &StoredState
     if empty && defects::is_on(Mutation::EmptyNodeFounds) {
         return Ok(());
     }
-    // One refusal among several may be the fault of that peer. For an empty or removed node a single one is enough.
-    let enough = |refusals: usize| empty || refusals * 2 > count;
-    let removed = refusals.iter().any(|(_, refusal)| refusal.is_removed());
-    match refusals.first() {
-        Some((address, refusal)) if removed || enough(refusals.len()) => {
-            Err(StartError::Refused(format!("the node at {address} refused: {refusal}")))
-        }
-        Some((address, refusal)) => {
-            warn!(target: "cfgserver::raft", %address, %refusal, "refused by a peer");
-            Ok(())
-        }
-        None => Ok(()),
+    let data = if empty { NodeData::Empty } else { NodeData::Present };
+    if let Some(reason) = fatal_refusal(&refusals, count, data) {
+        return Err(StartError::Refused(reason));
     }
+    for (address, refusal) in refusals {
+        warn!(target: "cfgserver::raft", %address, %refusal, "refused by a peer");
+    }
+    Ok(())
 }
 
 async fn start_raft(
     options: &StartOptions,
     runtime: &Runtime,
     links: &Links,
-    loaded: StoredStateMachine,
-    feed: Arc<ApplyFeed>,
+    machine: StateMachine,
     elections: Arc<Elections>,
     log: LogStore,
 ) -> Result<RaftNode, StartError> {
     let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let config = Arc::new(options.tuning.config().map_err(|error| failed(&error))?);
-    let machine = StateMachine::new(options.store.clone(), loaded, feed, options.clock)?;
     let pulse = RaftMetricsCell::default();
     let network = NetworkFactory::new(links.clone(), pulse.clone(), elections);
     let id = options.node_id;
@@ -338,7 +334,7 @@ async fn check_origin(core: &ConsensusCore) -> Result<(), StartError> {
 async fn begin(core: &Arc<ConsensusCore>) -> Result<(), StartError> {
     let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     if core.raft.is_initialized().await.map_err(|error| failed(&error))? {
-        let membership = core.raft.metrics().borrow_watched().membership_config.clone();
+        let membership = core.metrics().membership_config;
         let known = membership.get_node(&core.me).map(|node| node.address.clone());
         let moved_from = known.filter(|address| *address != core.node.address);
         let voters: Vec<NodeId> = membership.voter_ids().collect();

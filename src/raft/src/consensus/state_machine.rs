@@ -8,11 +8,12 @@
 //! Command semantics are in `cfgserver_state`, and `feed` publishes the results.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use cfgserver_io::clock::Clock;
-use cfgserver_io::lock;
+use cfgserver_io::watchdog::Pulse;
+use cfgserver_io::{Guard, lock};
 use cfgserver_leader::messages::WriteReply;
 use cfgserver_model::Event;
 use cfgserver_state::{DirtyRecords, State, StateRecord, apply};
@@ -45,6 +46,7 @@ pub(crate) struct StateMachine {
     applied: AppliedRecord,
     feed: Arc<ApplyFeed>,
     clock: Clock,
+    pulse: Pulse,
     snapshot: Arc<CurrentSnapshot>,
 }
 
@@ -92,11 +94,17 @@ impl StateMachine {
             applied: loaded.applied,
             feed,
             clock,
+            pulse: Pulse::waiting_for_disk("apply loop", clock),
             snapshot: Arc::new(CurrentSnapshot(Mutex::new(current.map(SnapshotRecord::into_snapshot)))),
         })
     }
 
+    pub(super) fn pulse(&self) -> Pulse {
+        self.pulse.clone()
+    }
+
     fn apply_entry(&mut self, entry: LogEntry, batch: &mut Batch) -> WriteReply {
+        self.pulse.beat();
         self.applied.last = Some(entry.log_id);
         let (index, term) = (entry.log_id.index, entry.log_id.leader_id.term);
         let witness = |command, state| {
@@ -227,7 +235,7 @@ fn record((key, value): (Bytes, Bytes)) -> StateRecord {
 struct CurrentSnapshot(Mutex<Option<Snapshot>>);
 
 impl CurrentSnapshot {
-    fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
+    fn lock(&self) -> Guard<'_, Option<Snapshot>> {
         lock(&self.0)
     }
 }

@@ -16,8 +16,10 @@ const HEARTBEAT_MS: u64 = 125;
 const ELECTION_MIN_MS: u64 = 300;
 /// The maximum election timeout, which is also the leader lease.
 const LEASE_MS: u64 = 550;
-/// How long a leader that lost its majority sends nothing, so that another can be elected.
-const SILENCE_MS: u64 = 5_000;
+/// How long a leader that lost its majority sends nothing, so that another can be elected: the followers' lease, an
+/// election timeout, and a round trip each for pre-vote and vote. Any more prolongs the outage after a short partition,
+/// if no follower has the log to be elected.
+const SILENCE_MS: u64 = 2 * LEASE_MS + 2 * 200;
 
 /// Raft settings that operators configure, or that tests lower to make rare events frequent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -72,6 +72,9 @@ pub enum HandshakeRefusal {
     /// A [`Removed`](Self::Removed) refusal, as text received from the peer.
     #[error("{0}")]
     RemoteRemoved(String),
+    /// An [`Incarnation`](Self::Incarnation) or [`Cluster`](Self::Cluster) refusal, as text received from the peer.
+    #[error("{0}")]
+    RemoteData(String),
     /// Any other refusal, as text.
     #[error("{0}")]
     Other(String),
@@ -83,10 +86,19 @@ impl HandshakeRefusal {
         matches!(self, Self::Removed { .. } | Self::RemoteRemoved(_))
     }
 
+    /// Whether the two nodes share the secret, but their data directories do not belong together.
+    pub fn is_about_data(&self) -> bool {
+        matches!(
+            self,
+            Self::Incarnation { .. } | Self::Cluster { .. } | Self::RemoteData(_)
+        )
+    }
+
     /// Decodes the refusal of another node by its code, the word before the colon.
     fn received(text: String) -> Self {
         match text.split_once(": ") {
             Some(("removed", _)) => Self::RemoteRemoved(text),
+            Some(("incarnation" | "cluster", _)) => Self::RemoteData(text),
             _ => Self::Other(text),
         }
     }

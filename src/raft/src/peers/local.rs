@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
-use cfgserver_io::lock;
+use cfgserver_io::{Guard, lock};
 use cfgserver_model::{ClusterId, NodeId};
 
 /// The cluster secret. Nodes only accept connections from nodes that know it.
@@ -125,7 +125,7 @@ impl LocalPeerIdentity {
         self.known().first_key = used.map_or(0, |used| used + 1);
     }
 
-    fn known(&self) -> MutexGuard<'_, KnownPeers> {
+    fn known(&self) -> Guard<'_, KnownPeers> {
         lock(&self.known)
     }
 }

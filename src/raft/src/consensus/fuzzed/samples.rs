@@ -76,6 +76,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
         };
         let commands = [
             Command::Found {
+                protected: false,
                 level: 0,
                 cluster: ClusterId("cluster".into()),
             },

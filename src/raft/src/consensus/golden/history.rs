@@ -26,6 +26,7 @@ pub(super) fn by() -> RequestedBy {
 /// A cluster that a node of this version founds.
 pub(super) fn found() -> Command {
     Command::Found {
+        protected: false,
         cluster: ClusterId("0011".into()),
         level: 3,
     }

@@ -259,6 +259,7 @@ pub(super) fn commands() -> Vec<Command> {
             nodes: BTreeMap::from([(1, node(1)), (2, node(2))]),
         },
         Command::Found {
+            protected: false,
             level: 0,
             cluster: ClusterId("0011".into()),
         },
