@@ -69,4 +69,11 @@ const ACCEPTED: &[AcceptedChange] = &[
         old: "exit=1",
         new: Some("exit=64"),
     },
+    // `check-config` printed "no" for nodes that would be protected. Copied into a file, that would open the node.
+    AcceptedChange {
+        release: "0.6.0",
+        items: &["node default: protected"],
+        old: "value=\"no\"",
+        new: None,
+    },
 ];

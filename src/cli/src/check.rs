@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::{HostPort, NodeId};
-use cfgserver_node::{BootstrapMode, Limits, LostWritesFolder, ProtectedMode, ServeConfig};
+use cfgserver_node::{BootstrapMode, Limits, LostWritesFolder, ServeConfig};
 use cfgserver_raft::peers::RoundTrip;
 
 use crate::tls::{self, check_port};
@@ -79,11 +79,8 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
         log_level: layer.log_level.unwrap_or_default(),
         log_format: layer.log_format.unwrap_or_default(),
         strict_sentinel: layer.strict_sentinel == Some(YesNo::Yes),
-        protected: match (layer.protected, layer.protect_new_cluster) {
-            (Some(YesNo::Yes), _) => ProtectedMode::On,
-            (None, Some(YesNo::Yes)) => ProtectedMode::IfBootstrapped,
-            _ => ProtectedMode::Off,
-        },
+        protected: layer.protected.map(|protected| protected == YesNo::Yes),
+        protect_new_cluster: layer.protect_new_cluster == Some(YesNo::Yes),
         read_policy: layer.read_policy.unwrap_or_default(),
         probed_by: layer.probed_by.map(Into::into).unwrap_or_default(),
         deny_scripts_reconfig: layer.deny_scripts_reconfig != Some(YesNo::No),
@@ -422,13 +419,12 @@ mod tests {
 
     /// The packages set it in the environment, which wins over the file.
     #[test]
-    fn what_is_said_of_protection_wins_over_the_default_for_new_clusters() {
+    fn protection_is_overridden_only_if_the_option_is_given() {
         let protection = |lines: &[&str]| checked(lines).unwrap().protected;
         let new = "protect-new-cluster = \"yes\"";
-        assert_eq!(protection(&[]), ProtectedMode::Off);
-        assert_eq!(protection(&[new]), ProtectedMode::IfBootstrapped);
-        assert_eq!(protection(&[new, "protected = \"no\""]), ProtectedMode::Off);
-        assert_eq!(protection(&[new, "protected = \"yes\""]), ProtectedMode::On);
+        assert_eq!((protection(&[]), protection(&[new])), (None, None));
+        assert_eq!(protection(&[new, "protected = \"no\""]), Some(false));
+        assert_eq!(protection(&[new, "protected = \"yes\""]), Some(true));
     }
 
     #[test]

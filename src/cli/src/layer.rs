@@ -129,10 +129,11 @@ layer! {
         /// and count, even for proxies that cannot handle this. Point such proxies at --proxy-listen [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub strict_sentinel: Option<YesNo>,
-        /// Make remote clients read-only until they authenticate with a password [default: no]
+        /// Make remote clients read-only until they authenticate with a password. Overrides the cluster's protected mode on
+        /// this node [default: as the cluster]
         #[arg(long, value_name = "YES|NO")]
         pub protected: Option<YesNo>,
-        /// Like --protected yes, but only for a cluster that this node bootstraps with this option; --protected takes
+        /// Protect a cluster that this node bootstraps, including the nodes that join it later; --protected takes
         /// precedence. Set by the Debian package and the container image [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub protect_new_cluster: Option<YesNo>,

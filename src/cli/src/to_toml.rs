@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cfgserver_node::{BootstrapMode, ProtectedMode, ServeConfig};
+use cfgserver_node::{BootstrapMode, ServeConfig};
 use clap::ValueEnum;
 use toml_edit::{Table, Value};
 
@@ -25,7 +25,6 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ),
         BootstrapMode::Join(seed) => (None, Some(seed)),
     };
-    let of_new_cluster = config.protected == ProtectedMode::IfBootstrapped;
     let lost_writes = config.lost_writes.as_ref();
     let listen = if tls.is_required { "tls-listen" } else { "listen" };
     let lines = [
@@ -57,11 +56,8 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("log-level", Some(keyword(&config.log_level))),
         ("log-format", Some(keyword(&config.log_format))),
         ("strict-sentinel", Some(yes_no(config.strict_sentinel))),
-        (
-            "protected",
-            (!of_new_cluster).then(|| yes_no(config.protected == ProtectedMode::On)),
-        ),
-        ("protect-new-cluster", of_new_cluster.then(|| yes_no(true))),
+        ("protected", config.protected.map(yes_no)),
+        ("protect-new-cluster", config.protect_new_cluster.then(|| yes_no(true))),
         ("read-policy", Some(keyword(&config.read_policy))),
         ("probed-by", Some(text(config.probed_by.as_str()))),
         ("deny-scripts-reconfig", Some(yes_no(config.deny_scripts_reconfig))),
@@ -138,7 +134,7 @@ mod tests {
         let listen = "listen = \"127.0.0.1:7\"\ntls-listen = \"127.0.0.1:6\"\n";
         let secured = to_toml(&read(&format!("{files}{listen}")));
         let founding = to_toml(&read(&format!(
-            "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\""
+            "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\""
         )));
         let joining = to_toml(&read(&format!(
             "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\""

@@ -20,4 +20,7 @@ pub struct NodeWarnings {
     pub slow_subscribers: bool,
     /// Many authentication attempts have failed.
     pub denied_logins: bool,
+    /// The node leads, but has been unable to send orders, commit entries or get votes for a while.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub stuck_leader: bool,
 }

@@ -8,6 +8,7 @@
 //! - [`access`]: users and their permissions
 //! - [`writes`]: what the commands of a replication stream do to keys
 //! - [`text`]: file encodings, phrases and spelling suggestions
+//! - [`locks`]: locks whose order debug builds check
 //! - [`release`]: versions of the program
 //! - [`defects`]: seeded defects, which only test builds have
 //!
@@ -20,6 +21,7 @@ pub mod macros;
 
 pub mod access;
 pub mod defects;
+pub mod locks;
 pub mod pools;
 pub mod redis_settings;
 pub mod release;
@@ -48,6 +50,7 @@ mod group_config;
 mod histogram;
 mod host_name;
 mod host_port;
+mod http_target;
 mod ids;
 mod instance_login;
 mod key_counts;
@@ -62,6 +65,7 @@ mod ordering;
 mod password;
 mod permission;
 mod planned_work;
+mod protection;
 mod quarantine;
 mod reads;
 mod redis_cluster;
@@ -107,6 +111,7 @@ pub use group_config::{GroupConfig, Setting, UnmanagedReason};
 pub use histogram::Histogram;
 pub use host_name::{Host, HostName, HostNameError};
 pub use host_port::{HostPort, HostPortError, redact_credentials};
+pub use http_target::split_http_target;
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
 pub use instance_login::InstanceConnectInfo;
 pub use key_counts::{KeyCount, KeyCounts};
@@ -121,6 +126,7 @@ pub use ordering::{CollectMap, OrderBy};
 pub use password::Password;
 pub use permission::{InstanceAccess, RequiredCommand};
 pub use planned_work::PlannedWorkMode;
+pub use protection::{NodeProtection, ProtectionWish};
 pub use quarantine::{Quarantine, QuarantineKind};
 pub use reads::ReadOverride;
 pub use redis_cluster::{

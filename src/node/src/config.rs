@@ -54,7 +54,10 @@ pub struct ServeConfig {
     /// Whether every subscriber gets all events that Sentinel would send, instead of events
     /// filtered by what the client looked up.
     pub strict_sentinel: bool,
-    pub protected: ProtectedMode,
+    /// Overrides the cluster's protected mode on this node.
+    pub protected: Option<bool>,
+    /// Whether a cluster that this node bootstraps is protected.
+    pub protect_new_cluster: bool,
     pub read_policy: ReadPolicy,
     /// How many nodes probe each primary at the full rate.
     pub probed_by: Probing,
@@ -163,16 +166,6 @@ impl ServeConfig {
         }
         warnings
     }
-}
-
-/// Whether remote clients are read-only until they authenticate with a password.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ProtectedMode {
-    #[default]
-    Off,
-    On,
-    /// On if this node bootstrapped its cluster with this setting.
-    IfBootstrapped,
 }
 
 /// When a node answers lookups. It always answers them from the state that it has applied.

@@ -34,7 +34,7 @@ mod status;
 mod wiring;
 mod witness;
 
-pub use config::{BootstrapMode, Limits, ProtectedMode, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
+pub use config::{BootstrapMode, Limits, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
 pub use lost_writes::LostWritesFolder;
 pub use ports::Ports;
 pub use start::{Node, NodeParts};

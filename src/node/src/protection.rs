@@ -1,35 +1,43 @@
-//! Protected mode: whether remote clients need a password to make changes in a cluster that this
-//! node bootstrapped.
+//! Derives a node's part in protected mode from its options and its data directory.
 
 use std::path::Path;
 use std::{fs, io};
 
+use cfgserver_model::{NodeProtection, ProtectionWish};
 use cfgserver_raft::storage::{MetaKey, Store};
 use tracing::info;
 
 use crate::directory_file::put;
-use crate::{BootstrapMode, ProtectedMode, ServeConfig};
+use crate::{BootstrapMode, ServeConfig};
 
-/// Marker file in the data directory, present if this node bootstrapped a protected cluster.
+/// Marker file in the data directory, present if this node bootstrapped a protected cluster. Versions before 0.6.0
+/// record protection only here.
 const MARKER_FILE: &str = "CFGSERVER.protected";
 
-/// Whether the node runs in protected mode. Call it before bootstrapping a cluster: it records the
-/// result in the data directory for later starts.
-pub(super) fn is_protected(config: &ServeConfig, store: &dyn Store, dir: Option<&Path>) -> io::Result<bool> {
-    let dir = match (config.protected, dir) {
-        (ProtectedMode::On, _) => return Ok(true),
-        (ProtectedMode::Off, _) | (_, None) => return Ok(false),
-        (ProtectedMode::IfBootstrapped, Some(dir)) => dir,
-    };
-    let is_noted = dir.join(MARKER_FILE).try_exists()?;
+/// Call this before bootstrapping a cluster: it records the result in the data directory for later starts.
+pub(super) fn of_node(config: &ServeConfig, store: &dyn Store, dir: Option<&Path>) -> io::Result<NodeProtection> {
     let has_cluster = store.last()?.is_some() || store.get(MetaKey::Applied)?.is_some();
-    // An earlier start may have tried to found one.
-    let is_wanted = match config.bootstrap {
-        _ if has_cluster => is_noted,
-        BootstrapMode::SingleNode | BootstrapMode::Peers(_) => true,
-        BootstrapMode::Join(_) => false,
+    let bootstraps = !has_cluster && !matches!(config.bootstrap, BootstrapMode::Join(_));
+    let is_marked = match dir.filter(|_| config.protect_new_cluster) {
+        Some(dir) if has_cluster => dir.join(MARKER_FILE).try_exists()?,
+        Some(dir) => mark(dir, bootstraps && config.protected.is_none())?,
+        None => false,
     };
-    match (is_noted, is_wanted) {
+    let wish = match config.protected {
+        Some(true) if bootstraps => ProtectionWish::ProtectIfUnanimous,
+        Some(true) | None if is_marked => ProtectionWish::Protect,
+        _ => ProtectionWish::None,
+    };
+    Ok(NodeProtection {
+        explicit: config.protected,
+        wish,
+        while_joining: config.protect_new_cluster,
+    })
+}
+
+/// Writes the marker, or removes that of an earlier attempt to bootstrap. Returns `is_wanted`.
+fn mark(dir: &Path, is_wanted: bool) -> io::Result<bool> {
+    match (dir.join(MARKER_FILE).try_exists()?, is_wanted) {
         (false, true) => {
             put(dir, MARKER_FILE, &true)?;
             info!(target: "cfgserver::app", "new cluster: remote clients are read-only until they authenticate");

@@ -14,6 +14,7 @@
 //! request; one that has sent nothing is reset instead, which looks like a refused connect. Command
 //! semantics are in `cfgserver_api::commands`, and the session filters events.
 
+mod buffer_budget;
 mod classify;
 mod close_signal;
 mod connection;
@@ -43,12 +44,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use buffer_budget::BufferBudget;
 use bytes::BytesMut;
 use cfgserver_api::view::{ListenerMode, Stats, View};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::net::{Listener, Stream};
 use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
+use cfgserver_io::watchdog::Pulse;
 use cfgserver_leader::messages::{NodeStatus, Requester, Write, WriteError, WriteReply};
 use cfgserver_model::resp::{Request, RequestLimits};
 use cfgserver_model::{Instant, Networks};
@@ -130,6 +133,8 @@ pub struct ServerOptions {
     /// High watermark for unsent output. At or above it, a connection is not read and its events
     /// stay in the hub.
     pub output_bytes_high: usize,
+    /// Bound on the buffers of all restricted clients together.
+    pub restricted_bytes_max: usize,
     /// Size limits for RESP requests.
     pub limits: RequestLimits,
     pub threads: ThreadCounts,
@@ -145,6 +150,7 @@ impl Default for ServerOptions {
             partial_request_timeout_ms: 60_000,
             handshake_ms: 10_000,
             output_bytes_high: 256 << 10,
+            restricted_bytes_max: 64 << 20,
             limits: RequestLimits::CLIENT,
             threads: ThreadCounts::of_this_machine(),
         }
@@ -166,9 +172,14 @@ struct ServerState {
     node_tasks: Tasks,
     options: ServerOptions,
     counters: Counters,
+    /// The memory of restricted clients.
+    budget: Arc<BufferBudget>,
+    /// Rate limiter for warnings about connections that exceed the budget.
+    budget_warnings: HostLogLimiter,
     registry: Arc<ConnectionRegistry>,
     over_limit_slots: Arc<ConnectionSlots>,
     http_slots: Arc<ConnectionSlots>,
+    is_http_on_loopback: bool,
     /// Fleet status replies shared between concurrent requests. The web UI polls them every two
     /// seconds.
     fleet_statuses: SharedReplies,
@@ -217,7 +228,7 @@ impl Server {
     pub fn start(parts: ServerParts) -> io::Result<Self> {
         let listeners = parts.listeners.into_iter();
         let listeners = listeners.map(|(listener, listener_mode)| (listener, Service::Resp(listener_mode)));
-        let has_http = parts.http.is_some();
+        let http_address = parts.http.as_ref().map(Listener::local_addr).transpose()?;
         let http = parts.http.map(|listener| (listener, Service::Http));
         let listeners: Vec<_> = listeners.chain(http).collect();
         let addresses = listeners.iter().map(|(listener, _)| listener.local_addr());
@@ -235,9 +246,12 @@ impl Server {
             node_tasks: parts.tasks,
             options: parts.options,
             counters: Counters::default(),
+            budget: Arc::new(BufferBudget::new(parts.options.restricted_bytes_max)),
+            budget_warnings: HostLogLimiter::default(),
             registry: Arc::new(ConnectionRegistry::new(parts.clock, parts.options)),
             over_limit_slots: Arc::new(ConnectionSlots::new(parts.options.over_limit_max)),
             http_slots: Arc::new(ConnectionSlots::new(http::CONNECTIONS_MAX)),
+            is_http_on_loopback: http_address.is_some_and(|address| address.ip().to_canonical().is_loopback()),
             fleet_statuses: SharedReplies::default(),
             prefix_warnings: PrefixWarnings::default(),
             tls_warnings: HostLogLimiter::default(),
@@ -250,6 +264,8 @@ impl Server {
         for thread in shared.threads.all() {
             let waking = tasks.until_stopped(shared.hub.run_thread_waker());
             tasks.spawn_on("wake-subscribers", thread.handle(), waking);
+            let pulse = Pulse::new("client thread", shared.clock);
+            tasks.spawn_on("pulse", thread.handle(), tasks.until_stopped(pulse.watch_thread()));
         }
         for (listener, service) in listeners {
             let accepting = tasks.until_stopped(listener::accept(listener, service, shared.clone()));
@@ -258,7 +274,7 @@ impl Server {
         tasks.spawn_until_stopped("counters", counters::sample(shared.clone()));
         tasks.spawn_until_stopped("users", users::watch_users(shared.clone()));
         tasks.spawn_until_stopped("load", shared.clone().record_load_history());
-        if has_http {
+        if http_address.is_some() {
             tasks.spawn_until_stopped("metrics", shared.clone().prerender_metrics());
         }
         let (stopping, registry) = (tasks.stopping(), shared.registry.clone());

@@ -89,7 +89,7 @@ impl Node {
             board.clone(),
             config.limits.subscriber_queue_bytes,
         ));
-        let protected = protection::is_protected(config, parts.store.as_ref(), parts.directory.as_deref())
+        let protection = protection::of_node(config, parts.store.as_ref(), parts.directory.as_deref())
             .context("cannot record in the data directory that the new cluster is protected")?;
         let options = StartOptions {
             node_id: config.node_id,
@@ -107,6 +107,7 @@ impl Node {
                 write_ms: config.limits.write_timeout.as_millis() as u64,
                 ..parts.tuning
             },
+            protection,
         };
         let (handle, acceptor) = consensus::start(options).await?;
         let my_id = handle.identity().await.my_id;
@@ -124,7 +125,6 @@ impl Node {
                 .map_or_else(String::new, |path| path.display().to_string()),
             executable: std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string()),
             denies_scripts: config.deny_scripts_reconfig,
-            protected,
             write_ms: config.limits.write_timeout.as_millis() as u64,
             ..NodeStatus::default()
         };

@@ -53,7 +53,8 @@ impl StatusUpdater {
             let refuses = cut_off && self.policy == ReadPolicy::Contact;
             // A starting node has no contact yet: the time counts from when it has caught up.
             let since = before.out_of_contact.filter(|_| before.ready);
-            self.handle.set_problems(*lock(&self.board.complaints));
+            let complaints = *lock(&self.board.complaints);
+            self.handle.set_problems(complaints);
             let raft = self.handle.status(&self.base);
             let status = NodeStatus {
                 ready: raft.ready && !(self.needs_password && self.board.state().users().is_empty()),

@@ -200,7 +200,15 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         Command::Joined(wanted) => joined::apply(change, wanted)?,
         Command::RollOut(news) => rollout::report(change, news)?,
         Command::Nodes { nodes: all } => nodes::set(change, all),
-        Command::Found { cluster, level } => nodes::bootstrap(change, cluster, *level),
+        Command::Found {
+            cluster,
+            level,
+            protected,
+        } => {
+            nodes::bootstrap(change, cluster, *level);
+            // Creates no revision, because older nodes would not.
+            change.state.header_mut().protected |= protected;
+        }
         Command::Raise { level } => nodes::raise_level(change, *level),
         Command::Configure {
             name,

@@ -109,7 +109,11 @@ mod tests {
         let group = group();
         let (cluster, level) = (ClusterId("c".into()), LEVEL);
         for command in [
-            Command::Found { cluster, level },
+            Command::Found {
+                protected: false,
+                cluster,
+                level,
+            },
             Command::Monitor {
                 name: group.name,
                 primary: group.primary,

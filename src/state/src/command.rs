@@ -92,7 +92,10 @@ impl Entry {
 /// | 6 | [`JoinedChange::Flush`] |
 /// | 6 | the fields and rules of [`CLUSTER_REPAIRS_LEVEL`](crate::CLUSTER_REPAIRS_LEVEL) |
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](cfgserver_model::Switch::to_run_id), [`LostWrites::run_id`](cfgserver_model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
-pub const LEVEL: u32 = 6;
+/// | 7 | [`StateHeader::protected`](crate::StateHeader::protected) |
+pub const LEVEL: u32 = 7;
+/// Feature level from which every node keeps the record that its cluster is protected.
+pub const PROTECTION_LEVEL: u32 = 7;
 /// Feature level from which nodes record which members have no persistence, and the run id that a
 /// switch promoted.
 pub const EVIDENCE_LEVEL: u32 = 6;
@@ -297,6 +300,10 @@ pub enum Command {
         /// Highest feature level that the bootstrapping node supports.
         #[serde(default, skip_serializing_if = "is_default")]
         level: u32,
+        /// Protects the cluster, also if it is bootstrapped already. Older nodes drop this field, so an upgrade can
+        /// still be rolled back.
+        #[serde(default, skip_serializing_if = "is_default")]
+        protected: bool,
     },
     /// `CFG MONITOR`: creates a group with its settings in one entry, so that it never exists
     /// without its mode. If the group already exists at this address, only differing settings are

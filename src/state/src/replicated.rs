@@ -78,6 +78,9 @@ pub struct StateHeader {
     /// it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub founded: u32,
+    /// Whether remote clients are read-only until they authenticate, on nodes without `--protected`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub protected: bool,
     /// Incremented by every entry that changes the state.
     pub revision: Revision,
     /// Cluster time: the latest timestamp of any applied entry.

@@ -71,6 +71,7 @@ impl Cluster {
             release: ServerRelease::redis("7.0.15"),
         };
         cluster.done(Command::Found {
+            protected: false,
             level: 0,
             cluster: ClusterId("7f3a91c2aaaa".into()),
         });

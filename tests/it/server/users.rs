@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cfgserver_model::Timestamp;
 use cfgserver_model::access::UserName;
+use cfgserver_node::server::ServerOptions;
 use cfgserver_state::testing::set;
 use cfgserver_state::{Command, Entry, State, apply};
 use cfgserver_test_support::{bench_limit, now};
@@ -161,4 +162,36 @@ async fn a_long_request_may_follow_the_login_in_one_write() {
     guesser.expect(WRONG).await;
     let refusal = guesser.line().await;
     assert!(refusal.starts_with("-ERR Protocol error: "), "{refusal}");
+}
+
+#[tokio::test]
+async fn clients_without_a_password_share_one_bound_that_spares_small_requests_and_other_users() {
+    const FULL: &str = "-ERR Clients without a password have used up their memory on this node: log in, or try again";
+    let world = StandaloneServer::with(ServerOptions {
+        restricted_bytes_max: 10 << 10,
+        ..ServerOptions::default()
+    });
+    publish(&world, vec![set("joe", "on >x +ping"), set("default", "off")]);
+    let word = "x".repeat(12_000);
+    let (unfinished, rest) = (format!("*3\r\n$4\r\nPING\r\n$12000\r\n{word}\r\n"), "$1\r\nx\r\n");
+    let (mut first, mut second) = (world.connect().await, world.connect().await);
+    first.send(&unfinished).await;
+    second.send(&unfinished).await;
+    let (refusal, mut holder) = tokio::select! {
+        line = first.line() => (line, second),
+        line = second.line() => (line, first),
+    };
+    assert_eq!(refusal, FULL);
+
+    let mut joe = log_in(&world, "joe").await;
+    joe.ask(format!("PING {word}\r\n"), format!("$12000\r\n{word}\r\n"))
+        .await;
+    holder.send(rest).await;
+    holder.expect("-NOAUTH Authentication required.\r\n").await;
+    // Its memory is free again.
+    let mut next = world.connect().await;
+    next.send(&unfinished).await;
+    joe.ask("PING\r\n", "+PONG\r\n").await;
+    next.send(rest).await;
+    next.expect("-NOAUTH Authentication required.\r\n").await;
 }

@@ -167,6 +167,7 @@ fn found_groups(core: &mut Core) {
     let wall = WALL + START;
     core.found(
         Command::Found {
+            protected: false,
             level: 0,
             cluster: ClusterId("c".repeat(32).as_str().into()),
         },

@@ -19,6 +19,8 @@ use crate::view::{ListenerMode, View};
 #[derive(Debug, Default)]
 pub(super) struct Access {
     login: AuthState,
+    /// Whether the client is on this node's machine.
+    is_local: bool,
     /// The ACL users from which `login` and `allowed` were derived.
     users: Option<Arc<Users>>,
     /// Cache of commands that are permitted with any arguments. Most clients send only two or
@@ -41,6 +43,16 @@ pub(super) enum Forbidden {
 }
 
 impl Access {
+    /// Creates the state of a new connection from `peer` to `local`.
+    pub(super) fn new(peer: &str, local: &str) -> Self {
+        // A node may listen only at an address that others reach: then its own machine comes from the same one.
+        let is_here = |ip: IpAddr| ip.is_loopback() || ip_of(local) == Some(ip);
+        Self {
+            is_local: ip_of(peer).is_some_and(is_here),
+            ..Self::default()
+        }
+    }
+
     /// Records the operator name and reason from CFG BY.
     pub(super) fn set_operator(&mut self, operator: &str, reason: &str) {
         self.operator = (operator.into(), reason.into());
@@ -134,7 +146,7 @@ impl Session {
         Ok(())
     }
 
-    /// Enforces `--protected yes`: remote clients are read-only until they authenticate with a
+    /// Enforces protected mode: remote clients are read-only until they authenticate with a
     /// password.
     fn permit_in_protected_mode(&self, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<(), Forbidden> {
         let changes = matches!((spec.changes)(args), ChangeScope::Node | ChangeScope::Cluster);
@@ -146,10 +158,13 @@ impl Session {
     }
 
     /// Whether the client is on another machine and has not authenticated with a password.
-    pub(super) fn is_untrusted_remote(&self) -> bool {
-        // A node may listen only at an address that others reach: then its own machine comes from the same one.
-        let is_here = |ip: IpAddr| ip.is_loopback() || ip_of(self.local()) == Some(ip);
-        !self.access.login.is_password_authenticated() && !self.peer_ip().is_some_and(is_here)
+    pub fn is_untrusted_remote(&self) -> bool {
+        !self.access.is_local && !self.access.login.is_password_authenticated()
+    }
+
+    /// Whether the client has proven a password. A user without passwords accepts any.
+    pub fn is_password_authenticated(&self) -> bool {
+        self.access.login.is_password_authenticated()
     }
 
     /// The IP address of the client.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use cfgserver_model::resp::{Protocol, Reply, Request};
+use cfgserver_model::resp::{Protocol, Reply, Request, RequestLimits};
 use cfgserver_model::{Group, GroupName, Instant};
 use cfgserver_state::sentinel::{RenderedEvent, SWITCH_CHANNEL};
 
@@ -90,6 +90,7 @@ impl Session {
         Self {
             listener_mode,
             id,
+            access: Access::new(&peer, &local),
             peer,
             local,
             connected: now,
@@ -105,14 +106,17 @@ impl Session {
         self.id
     }
 
+    /// Returns how much memory the names and subscriptions that the client has sent take.
+    pub fn held_bytes(&self) -> usize {
+        let (operator, reason) = self.access.operator();
+        let names = self.name.len() + self.library_name.len() + self.library_version.len();
+        // The line of CLIENT LIST repeats the names.
+        2 * names + operator.len() + reason.len() + RequestLimits::cost_of(self.channels.iter().chain(&self.patterns))
+    }
+
     /// Returns the client's address as `ip:port`.
     pub fn peer(&self) -> &str {
         &self.peer
-    }
-
-    /// Returns the local address that the client connected to, as `ip:port`.
-    pub(super) fn local(&self) -> &str {
-        &self.local
     }
 
     /// Returns the mode of the listener that accepted the connection.

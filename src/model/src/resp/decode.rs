@@ -30,6 +30,14 @@ impl RequestLimits {
     /// Overhead of an argument in memory.
     pub const ARGUMENT_BYTES: usize = 64;
 
+    /// Returns how much memory these arguments take.
+    pub fn cost_of<'a>(arguments: impl IntoIterator<Item = &'a Bytes>) -> usize {
+        let costs = arguments
+            .into_iter()
+            .map(|argument| argument.len() + Self::ARGUMENT_BYTES);
+        costs.sum()
+    }
+
     /// Limits for clients: Redis's limits on lines and elements, and enough bytes for a control
     /// plane.
     pub const CLIENT: Self = Self {
@@ -108,6 +116,16 @@ pub enum ProtocolError {
     /// A request that is too large as a whole.
     #[error("too big request")]
     RequestTooBig,
+}
+
+impl ProtocolError {
+    /// Whether a well-formed request gets this error if it exceeds a limit.
+    pub fn may_be_about_size(self) -> bool {
+        matches!(
+            self,
+            Self::MultibulkLength | Self::BulkLength | Self::InlineTooBig | Self::RequestTooBig
+        )
+    }
 }
 
 /// Requests up to this size are decoded in one step if they are complete.
@@ -194,6 +212,11 @@ impl RequestDecoder {
     /// Whether a request is incomplete, given what [`RequestDecoder::decode`] has left in `buffer`.
     pub fn is_partial(&self, buffer: &BytesMut) -> bool {
         !buffer.is_empty() || !matches!(self.progress, RequestDecoderState::Start)
+    }
+
+    /// Returns how much memory the decoded part of an incomplete request takes.
+    pub fn partial_bytes(&self) -> usize {
+        RequestLimits::cost_of(&self.arguments)
     }
 
     /// Fast path for the most frequent requests: small, complete and valid. `None` for all others, which take the

@@ -23,13 +23,14 @@ use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tls::TlsError;
 use cfgserver_leader::messages::{Requester, WriteReply};
 use cfgserver_model::access::DenialReason;
-use cfgserver_model::resp::{Reply, Request};
+use cfgserver_model::resp::{ProtocolError, Reply, Request, RequestLimits};
 use cfgserver_model::{GroupName, Instant, Revision};
 use cfgserver_state::State;
 use cfgserver_state::sentinel::{RenderedEvent, errors};
 use futures_util::future::BoxFuture;
 use tracing::{debug, info, trace, warn};
 
+use super::buffer_budget::{ALLOWANCE, BudgetShare, OverBudget};
 use super::classify::{is_auth, is_http, reads_counters, subscribes};
 use super::input::Input;
 use super::local::with_random_bytes;
@@ -88,6 +89,10 @@ struct Connection {
     /// Decoded requests that are not answered yet.
     requests: VecDeque<Request>,
     output: Output,
+    /// This connection's part of the budget, while its client is restricted.
+    share: Option<BudgetShare>,
+    /// Memory that the client's name and subscriptions take.
+    session_bytes: usize,
     subscription: Option<Subscription>,
     /// Whether the connection has been assigned its subscriber thread.
     on_subscriber_thread: bool,
@@ -180,6 +185,8 @@ impl Connection {
             input,
             requests: VecDeque::new(),
             output: Output::default(),
+            share: None,
+            session_bytes: 0,
             subscription: None,
             on_subscriber_thread: false,
             topics: Topics::default(),
@@ -249,21 +256,32 @@ impl Connection {
         if std::mem::take(&mut self.listing_outdated) {
             self.update_listing();
             self.update_topics();
+            self.session_bytes = self.session.held_bytes();
             if let Some(login) = self.session.login() {
                 self.registration.set_login(login, self.revision);
             }
         }
         self.output.send(stream, shared)?;
+        if self.charge_budget().is_err() {
+            self.close_over_budget(stream, now);
+        }
         Ok(self.next())
     }
 
     /// Moves complete requests from the input into the queue.
     fn take_requests(&mut self, now: Instant) {
-        let must_log_in = users::must_log_in(&self.session, &self.shared);
-        self.input.set_limits(users::limits(must_log_in, &self.shared));
+        let is_restricted = users::is_restricted(&self.session, &self.shared);
+        if is_restricted {
+            self.input.set_limits(RequestLimits::UNAUTHENTICATED);
+            self.share
+                .get_or_insert_with(|| BudgetShare::new(self.shared.budget.clone()));
+        } else {
+            self.input.set_limits(self.shared.options.limits);
+            self.share = None;
+        }
         while self.requests.len() < STEP_REQUESTS_MAX && self.reads_requests() {
             let last = self.requests.back();
-            if last.is_some_and(|last| self.is_from_peer(last) || (must_log_in && is_auth(last))) {
+            if last.is_some_and(|last| self.is_from_peer(last) || (is_restricted && is_auth(last))) {
                 // What follows has other limits: those of the peer transport, or of a client that has logged in.
                 return;
             }
@@ -272,7 +290,7 @@ impl Connection {
                 Ok(None) => return,
                 Err(error) => {
                     debug!(target: "cfgserver::server", id = self.registration.id(), %error, "protocol error");
-                    self.phase = ClientConnectionPhase::Finishing(Some(format!("ERR Protocol error: {error}")));
+                    self.phase = ClientConnectionPhase::Finishing(Some(self.protocol_error(error)));
                 }
             }
         }
@@ -345,6 +363,9 @@ impl Connection {
 
     fn has_room(&self) -> bool {
         let mut high = self.shared.options.output_bytes_high;
+        if self.share.is_some() && self.shared.budget.is_tight() {
+            high = high.min(ALLOWANCE / 4);
+        }
         if self.on_subscriber_thread {
             high = high.min(SUBSCRIBER_BYTES_HIGH);
         }
@@ -499,15 +520,55 @@ impl Connection {
         });
     }
 
-    fn log_lost(&self, error: &io::Error) {
+    fn peer_host(&self) -> &str {
         let peer = self.session.peer();
-        let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
+        peer.rsplit_once(':').map_or(peer, |(host, _)| host)
+    }
+
+    fn log_lost(&self, error: &io::Error) {
+        let host = self.peer_host();
         if let Some(fault) = TlsError::from_io_error(error)
             && self.shared.tls_warnings.is_due(host, self.shared.clock.now())
         {
             warn!(target: "cfgserver::server", client = host, reason = %fault, "TLS connection failed");
         }
         debug!(target: "cfgserver::server", id = self.registration.id(), %error, "connection lost");
+    }
+}
+
+/// Enforces the limits of a restricted client.
+impl Connection {
+    /// Returns the reply to a malformed request. It names protected mode where that may be the cause, because such a
+    /// client gets no other hint that it should authenticate.
+    fn protocol_error(&self, error: ProtocolError) -> String {
+        let is_read_only = self.share.is_some() && self.shared.board.status().protected;
+        if is_read_only && error.may_be_about_size() {
+            return format!("ERR Protocol error: {error}: {}", errors::PROTECTED_LIMITS);
+        }
+        format!("ERR Protocol error: {error}")
+    }
+
+    fn charge_budget(&mut self) -> Result<(), OverBudget> {
+        let Some(share) = &mut self.share else { return Ok(()) };
+        self.output.shrink(ALLOWANCE / 2);
+        let (unsent, shared) = self.output.held();
+        let waiting = RequestLimits::cost_of(self.requests.iter().flat_map(|request| &request.0));
+        share.set(self.input.held_bytes() + waiting + unsent + self.session_bytes, shared)
+    }
+
+    fn close_over_budget(&mut self, stream: &Stream, now: Instant) {
+        if self.shared.budget_warnings.is_due(self.peer_host(), now) {
+            warn!(
+                target: "cfgserver::server", client = self.peer_host(), limit_bytes = self.shared.options.restricted_bytes_max,
+                "connection closed: clients without a password have used up their memory"
+            );
+        }
+        // After a partly sent reply, the error would be taken for its rest.
+        if self.output.is_empty() {
+            self.put(&Reply::error(errors::BUFFERS_FULL));
+            _ = self.output.send(stream, &self.shared);
+        }
+        self.phase = ClientConnectionPhase::Closed;
     }
 }
 

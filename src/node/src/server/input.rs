@@ -7,13 +7,15 @@ use cfgserver_io::net::Stream;
 use cfgserver_model::Instant;
 use cfgserver_model::resp::{ProtocolError, Request, RequestDecoder, RequestLimits};
 
-/// An empty buffer that is larger than this is freed, so that idle connections hold no memory.
-const KEEP_BYTES: usize = 4 << 10;
+/// A buffer that was larger than this is shrunk once it is decoded, so that idle connections hold no memory.
+const KEEP_BYTES: usize = 1 << 10;
 
 /// Bytes that were read from a connection and not decoded yet.
 pub(super) struct Input {
     decoder: RequestDecoder,
     bytes: BytesMut,
+    /// Largest length of `bytes` since it was last shrunk. Its capacity omits the part that was decoded.
+    peak: usize,
     incomplete_since: Option<Instant>,
     /// The buffered bytes hold no further complete request.
     exhausted: bool,
@@ -33,6 +35,7 @@ impl Input {
         Self {
             decoder: RequestDecoder::new(limits),
             bytes: BytesMut::new(),
+            peak: 0,
             incomplete_since: None,
             exhausted: true,
             has_received: false,
@@ -49,6 +52,7 @@ impl Input {
             None => SocketReadResult::Nothing,
             Some(0) => SocketReadResult::End,
             Some(count) => {
+                self.peak = self.peak.max(self.bytes.len());
                 self.exhausted = false;
                 self.has_received = true;
                 SocketReadResult::Bytes(count)
@@ -65,10 +69,16 @@ impl Input {
         } else if self.incomplete_since.is_none() {
             self.incomplete_since = Some(now);
         }
-        if self.bytes.is_empty() && self.bytes.capacity() > KEEP_BYTES {
-            self.bytes = BytesMut::new();
+        if self.exhausted && self.peak > KEEP_BYTES.max(2 * self.bytes.len()) {
+            self.bytes = BytesMut::from(&self.bytes[..]);
+            self.peak = self.bytes.len();
         }
         Ok(request)
+    }
+
+    /// Returns how much memory the undecoded bytes and an incomplete request take.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.peak + self.decoder.partial_bytes()
     }
 
     /// Returns since when a partial request has been buffered, as updated by [`Input::next`].

@@ -60,6 +60,19 @@ impl Output {
         self.len() == 0
     }
 
+    /// Frees an empty buffer that was larger than `keep_bytes`.
+    pub(super) fn shrink(&mut self, keep_bytes: usize) {
+        if self.tail.is_empty() && self.tail_peak > keep_bytes {
+            self.tail = BytesMut::new();
+            self.tail_peak = 0;
+        }
+    }
+
+    /// Returns the size of this connection's own buffer, and the complete buffers, which others may share.
+    pub(super) fn held(&self) -> (usize, impl Iterator<Item = &Bytes>) {
+        (self.tail_peak, self.ahead.iter())
+    }
+
     /// Sends as much as the socket accepts without waiting.
     pub(super) fn send(&mut self, stream: &Stream, shared: &ServerState) -> io::Result<()> {
         while let Some(first) = self.ahead.front_mut() {
@@ -72,10 +85,7 @@ impl Output {
             self.ahead.pop_front();
         }
         write(stream, &mut self.tail, shared)?;
-        if self.tail.is_empty() && self.tail_peak > KEEP_BYTES {
-            self.tail = BytesMut::new();
-            self.tail_peak = 0;
-        }
+        self.shrink(KEEP_BYTES);
         Ok(())
     }
 }

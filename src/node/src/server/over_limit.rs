@@ -16,7 +16,7 @@ use std::time::Duration;
 use cfgserver_api::view::ListenerMode;
 use cfgserver_io::net::Stream;
 use cfgserver_model::DurationMs;
-use cfgserver_model::resp::{ProtocolError, Request};
+use cfgserver_model::resp::{ProtocolError, Request, RequestLimits};
 pub use slots::SLOTS_PER_WAITING;
 pub(super) use slots::{ConnectionSlots, Slot};
 
@@ -43,7 +43,7 @@ enum FirstRequestOutcome {
 /// Waits for the first request, then serves the connection or refuses it.
 pub(super) async fn serve(stream: Stream, listener_mode: ListenerMode, mut slot: Slot, shared: Arc<ServerState>) {
     let accepted = shared.clock.now();
-    let mut input = Input::new(shared.options.limits);
+    let mut input = Input::new(RequestLimits::UNAUTHENTICATED);
     let first = first_request(&stream, &mut input, &slot, &shared).await;
     let refusal = match first {
         FirstRequestOutcome::Disconnected => return,

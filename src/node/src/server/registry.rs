@@ -1,11 +1,11 @@
 //! The open connections: their limit, their close signals, and the lines of CLIENT LIST.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use cfgserver_api::view::Clients;
 use cfgserver_io::clock::Clock;
-use cfgserver_io::lock;
+use cfgserver_io::{Guard, lock};
 use cfgserver_model::access::{AuthState, DenialLog, LoggedDenial, Users};
 use cfgserver_model::{Instant, Revision};
 
@@ -144,7 +144,7 @@ impl ConnectionRegistry {
         self.lock().topic_counts.len()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> Guard<'_, Inner> {
         lock(&self.inner)
     }
 }
@@ -284,7 +284,7 @@ impl ConnectionRegistry {
     }
 
     /// Locks the log of ACL denials.
-    pub(crate) fn denial_log(&self) -> MutexGuard<'_, DenialLog> {
+    pub(crate) fn denial_log(&self) -> Guard<'_, DenialLog> {
         lock(&self.denials)
     }
 }

@@ -6,27 +6,19 @@ use std::sync::Arc;
 
 use cfgserver_api::commands::Session;
 use cfgserver_model::access::AuthState;
-use cfgserver_model::resp::RequestLimits;
 use tracing::{info, warn};
 
 use super::ServerState;
 
-/// Whether the client must authenticate before it can do anything.
-pub(super) fn must_log_in(session: &Session, shared: &ServerState) -> bool {
+/// Whether the client is restricted: it has no password, and needs one to change anything. Any number of such clients
+/// may connect, so they get small request limits and share one budget for their buffers.
+pub(super) fn is_restricted(session: &Session, shared: &ServerState) -> bool {
     match session.login() {
         Some(AuthState::Required) => true,
-        Some(AuthState::Unsettled) => !shared.board.state().users().default_user().is_open(),
-        _ => false,
-    }
-}
-
-/// Returns the size limits for the next request, which are tight until the client has
-/// authenticated.
-pub(super) fn limits(must_log_in: bool, shared: &ServerState) -> RequestLimits {
-    if must_log_in {
-        RequestLimits::UNAUTHENTICATED
-    } else {
-        shared.options.limits
+        Some(AuthState::Unsettled) if !shared.board.state().users().default_user().is_open() => true,
+        Some(_) => session.is_untrusted_remote() && shared.board.status().protected,
+        // The port for Sentinel-aware proxies is always read-only.
+        None => session.is_untrusted_remote(),
     }
 }
 

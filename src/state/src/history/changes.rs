@@ -435,6 +435,7 @@ fn header(found: &mut ChangeCollector, old: &StateHeader, new: &StateHeader, now
         cluster: _,
         level: _,
         founded: _,
+        protected: _,
         revision: _,
         now: _,
         next_group: _,

@@ -313,6 +313,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
                 .collect(),
         },
         _ => Command::Found {
+            protected: false,
             level: 0,
             cluster: ClusterId(choices.text(8).into()),
         },

@@ -7,9 +7,9 @@
 //! blocks.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
-use cfgserver_io::lock;
+use cfgserver_io::{Guard, lock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -69,7 +69,7 @@ impl ConnectionSlots {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queues> {
+    fn lock(&self) -> Guard<'_, Queues> {
         lock(&self.queues)
     }
 }

@@ -76,9 +76,14 @@ pub fn no_such_user(name: &[u8]) -> Reply {
 
 // From here on: texts that Sentinel does not have.
 
-/// With `--protected yes`: a remote client attempted a change without authenticating.
+/// In protected mode: a remote client attempted a change without authenticating.
 pub const PROTECTED: &str = "NOAUTH Clients on other machines may only read until they have logged in with a password: \
-                             this node runs with --protected yes";
+                             this node runs in protected mode";
+/// Added to the protocol error of a remote client whose request may have been too large for protected mode.
+pub const PROTECTED_LIMITS: &str = "in protected mode, requests above 16 KiB need a login with a password";
+/// The clients without a password have used up the memory that they share.
+pub const BUFFERS_FULL: &str =
+    "ERR Clients without a password have used up their memory on this node: log in, or try again";
 /// CONFIG SET `sentinel-user` or `sentinel-pass`: unsupported, because nodes authenticate each
 /// other with the cluster secret.
 pub const CONFIG_NO_USER_OF_NODES: &str =
