@@ -157,3 +157,19 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 1m, exp_samples: &unserved [{value: 1, labels: 'ALERTS{alertname="RedisClusterSlotsUnserved", alertstate="firing", job="a", kind="cluster-no-majority", severity="critical"}'}]}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 7m, exp_samples: *unserved}
+  - name: a stuck leader, a quorum that is too high and an unprotected node raise an alert each, and one reading does not
+    interval: 15s
+    input_series:
+      - {series: 'cfgserver_raft_is_leader{job="a", instance="1"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="leader-stuck"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="quorum-too-high"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="protection-differs"}', values: "1x30"}
+      - {series: 'cfgserver_raft_is_leader{job="b", instance="2"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="b", instance="2", kind="leader-stuck"}', values: "_x22 1 stale"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertname="CfgserverCannotFailOver", alertstate="firing", job="a", kind="leader-stuck", severity="critical"}'}
+          - {value: 1, labels: 'ALERTS{alertname="CfgserverCannotFailOver", alertstate="firing", job="a", kind="quorum-too-high", severity="critical"}'}
+          - {value: 1, labels: 'ALERTS{alertname="CfgserverProtectionDiffers", alertstate="firing", job="a", kind="protection-differs", severity="warning"}'}

@@ -34,6 +34,24 @@ groups:
             {{ with query (printf "cfgserver_ready{job=%q} == 1" $labels.job) }}http://{{ . | first | label "instance" }}/{{ end }}
           runbook_url: &runbook >-
             {{ with query (printf "cfgserver_ready{job=%q} == 1" $labels.job) }}http://{{ . | first | label "instance" }}/manual/trouble#{{ $labels.kind }}{{ end }}
+      - alert: CfgserverCannotFailOver
+        expr: max_over_time(job_kind:cfgserver_problems{kind=~"leader-stuck|quorum-too-high"}[2m]) > 0 and count_over_time(job_kind:cfgserver_problems[2m]) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: automatic failover is unavailable ({{ $labels.kind }}): cfgserver status"
+          description: *names
+          page: *page
+          runbook_url: *runbook
+      - alert: CfgserverProtectionDiffers
+        expr: max_over_time(job_kind:cfgserver_problems{kind="protection-differs"}[2m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: nodes that are not protected, unlike the others: {{ $value }}"
+          description: *names
+          page: *page
+          runbook_url: *runbook
       - alert: CfgserverNodeDown
         expr: >-
           label_replace(max by (job, peer) (1 - cfgserver_peer_up and on (job, instance) instance:fleet_speaker) == 1
@@ -200,7 +218,7 @@ groups:
           runbook_url: *runbook
       - alert: CfgserverProblem
         expr: >-
-          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-unrouted|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
+          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|leader-stuck|quorum-too-high|protection-differs|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-unrouted|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
           > 0
         for: 5m
         labels: {severity: warning}

@@ -23,7 +23,7 @@ fn monitor(node: &Node, name: &str, port: &str) {
 }
 
 /// `cfgserver backup > file`, with more options.
-fn back_up(node: &Node, file: &Path, options: &[&str]) {
+pub(crate) fn back_up(node: &Node, file: &Path, options: &[&str]) {
     let mut command = cfgserver();
     let address = format!("127.0.0.1:{}", node.port);
     command.args(["backup", "--node", &address]).args(options);
@@ -33,7 +33,7 @@ fn back_up(node: &Node, file: &Path, options: &[&str]) {
     assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
 }
 
-fn restore(file: &Path, folder: &Path, options: &[&str]) -> (i32, String) {
+pub(crate) fn restore(file: &Path, folder: &Path, options: &[&str]) -> (i32, String) {
     let mut command = cfgserver();
     command
         .arg("restore")
@@ -89,6 +89,10 @@ fn a_backup_is_restored_into_a_cluster_that_goes_on_from_there() {
     fs::remove_dir_all(node.folder()).unwrap();
     let (code, text) = restore(&file, node.folder(), &["--node-id", "2"]);
     assert_eq!(code, 0, "{text}");
+    assert!(
+        text.contains("No automatic failover for 1 group with a quorum above 1: add nodes until there are 2"),
+        "{text}"
+    );
     node.start();
     node.wait_ready();
     assert_eq!((node.primary_of("alpha"), node.primary_of("later")), (11, 0));
@@ -204,6 +208,10 @@ fn the_last_node_goes_on_alone_with_all_that_it_knows() {
     let (code, text) = recover(&[]);
     assert_eq!(code, 1, "nobody has agreed: {text}");
     assert!(text.contains("Lost: node 2 ("), "{text}");
+    assert!(
+        text.contains("No automatic failover for 1 group with a quorum above 1: add nodes until there are 2"),
+        "{text}"
+    );
     let (code, text) = recover(&["--yes"]);
     assert_eq!(code, 0, "{text}");
 

@@ -300,6 +300,8 @@ pub struct NodeStatus {
     /// The current leader, if this node knows one.
     pub leader: Option<NodeId>,
     pub term: Term,
+    /// Whether this node is Raft's leader, but may send no orders right now.
+    pub lacks_lease: bool,
     /// Index of the last applied entry; 0 when there is none.
     pub last_applied: u64,
     /// Index of the last entry in the log.
@@ -386,12 +388,16 @@ pub struct PeerStatus {
     /// Whether the peer has been unreachable for too long. For one that never answered, the time
     /// counts from when this node learned of it.
     pub down: bool,
+    /// Whether the peer answers, but cannot connect to this node. Its votes do not arrive here.
+    pub cannot_call: bool,
     /// The peer's cfgserver version; `None` until it has reported one.
     pub release: Option<Release>,
     /// Whether the peer is low on disk space.
     pub lacks_room: bool,
     /// Problems that the peer reports about itself. Empty for versions before 0.4.0.
     pub complaints: NodeWarnings,
+    /// Whether the peer is in protected mode; `None` until it has reported that.
+    pub protected: Option<bool>,
 }
 
 #[cfg(test)]

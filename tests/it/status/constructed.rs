@@ -135,7 +135,11 @@ impl ConstructedFleet {
         let nodes = (1..=5).map(|id| (id, node(id))).collect();
         fleet.done(Command::Nodes { nodes });
         let cluster = ClusterId("7f3a91c2".repeat(4).into());
-        fleet.done(Command::Found { cluster, level: 0 });
+        fleet.done(Command::Found {
+            protected: false,
+            cluster,
+            level: 0,
+        });
         let change = Box::new(fleet_of(pools));
         fleet.done(Command::ApplyFleet { change });
         let groups: Vec<GroupId> = fleet.state.groups().map(|group| group.id).collect();

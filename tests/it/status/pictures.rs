@@ -534,3 +534,33 @@ fn a_thousand_pools_and_ten_thousand_groups_take_less_than_a_second_timed() {
     eprintln!("{took:?}, {} bytes", text.len());
     bench_limit("the status of 10,000 groups", took, limit);
 }
+
+fn kinds_and_names(fleet: &ConstructedFleet) -> Vec<(String, Vec<String>)> {
+    let problems = fleet.status().problems.into_iter();
+    problems.map(|one| (one.kind, one.names)).collect()
+}
+
+#[test]
+fn unprotected_nodes_are_a_problem_only_beside_protected_ones() {
+    let mut fleet = fleet();
+    fleet.node.peers[0].protected = Some(false);
+    assert_eq!(kinds_and_names(&fleet), []);
+    fleet.node.protected = true;
+    assert_eq!(
+        kinds_and_names(&fleet),
+        [("protection-differs".into(), vec!["2".into()])]
+    );
+    fleet.node.peers[0].protected = Some(true);
+    assert_eq!(kinds_and_names(&fleet), [], "the others are of an earlier version");
+}
+
+#[test]
+fn a_quorum_that_needs_the_node_of_a_drained_host_is_a_problem() {
+    let mut fleet = fleet();
+    fleet.set("orders-server001", Setting::Quorum(5));
+    fleet.drain("10.2.0.15");
+    assert_eq!(kinds_and_names(&fleet), []);
+    fleet.node.peers[3].down = true;
+    let problem = ("quorum-too-high".into(), vec!["orders-server001".into()]);
+    assert_eq!(kinds_and_names(&fleet), [problem]);
+}

@@ -193,6 +193,7 @@ impl<'a> GroupIssues<'a> {
             self.quarantined(),
             self.outvoted(),
             self.refusing_orders(),
+            nodes::unprotected(sources),
             unknown(of(GroupHealth::Unknown)),
         ];
         let all = all.into_iter().flatten().chain(others);
@@ -285,7 +286,7 @@ impl<'a> GroupIssues<'a> {
         } else {
             "require"
         };
-        let text = format!("{verb} {quorum} votes, more than there are nodes: no automatic failover");
+        let text = format!("{verb} {quorum} votes, more than there are voting nodes: no automatic failover");
         let names = self.outvoted.iter().map(|group| &group.name);
         let brief = |number| format!("{} a quorum that is too high", count_have(number, "group"));
         finding("quorum-too-high", "group", names, text, brief)

@@ -46,7 +46,7 @@ pub struct InstanceCounts {
 
 impl<'a> GroupScan<'a> {
     pub(super) fn new(sources: &StatusInput<'a>, zones: &Zones<'a>, regions: Option<&Regions<'a>>) -> Self {
-        let electorate = sources.state.electorate().count().max(1);
+        let electorate = super::nodes::voting(sources);
         let groups: Vec<&Arc<Group>> = sources.state.groups_by_name().collect();
         let chunks = groups.chunks(GROUPS_PER_BATCH);
         let mut parts: Vec<Self> = chunks.clone().map(|_| Self::default()).collect();

@@ -123,7 +123,7 @@ impl GroupStatus {
         let state = sources.state;
         let seen = sources.seen(group);
         let (condition, selection) = assess(sources, group, &seen);
-        let electorate = state.electorate().count().max(1);
+        let electorate = super::nodes::voting(sources);
         let servers = state
             .pools_of(&group.name)
             .iter()

@@ -11,7 +11,7 @@ use cfgserver_failover::planner::{
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
 
-use super::{GroupCondition, GroupHealth, GroupRow, StatusInput, down_since};
+use super::{GroupCondition, GroupHealth, GroupRow, StatusInput, down_since, nodes};
 
 /// Maximum number of replicas named in a reason.
 const NAMED_MAX: usize = 2;
@@ -192,6 +192,13 @@ fn why_not_replaced(
             format!("it is a replica of {other}: monitor that instance instead")
         }
         Some(held) => held.to_string(),
+        None if sources.node.leader.is_none() => "there is no leader".to_owned(),
+        None if group.config.quorum as usize > nodes::voting(sources) => {
+            format!(
+                "its quorum of {} exceeds the number of voting nodes",
+                group.config.quorum
+            )
+        }
         None if group.outage.is_none() => "the quorum has not been reached yet".to_owned(),
         None => "a replica is being selected".to_owned(),
     }

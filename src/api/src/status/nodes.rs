@@ -61,6 +61,41 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
     finding("node-down", "node", down.iter().map(|node| node.id), text, brief)
 }
 
+/// Returns the number of nodes that can vote a primary down, for comparison with quorums. It omits those whose absence
+/// no other finding reports: nodes that are offline on a drained host, or cannot connect to this leader.
+pub(super) fn voting(sources: &StatusInput<'_>) -> usize {
+    let is_missing = |peer: &&PeerStatus| {
+        let is_away = |node| peer.down && is_drained(sources, node);
+        sources.state.nodes().get(&peer.id).is_some_and(is_away) || (peer.cannot_call && sources.node.leads())
+    };
+    let missing: Vec<NodeId> = sources
+        .node
+        .peers
+        .iter()
+        .filter(is_missing)
+        .map(|peer| peer.id)
+        .collect();
+    let voting = sources.state.electorate().filter(|id| !missing.contains(id));
+    voting.count().max(1)
+}
+
+/// Reports the unprotected nodes if others are protected: any client can change the cluster through them.
+pub(super) fn unprotected(sources: &StatusInput<'_>) -> Option<Finding> {
+    let node = sources.node;
+    let others = node.peers.iter().filter_map(|peer| Some((peer.id, peer.protected?)));
+    let all = others
+        .chain(node.ready.then_some((node.id, node.protected)))
+        .collect_map();
+    let open: Vec<NodeId> = all.iter().filter(|(_, on)| !**on).map(|(id, _)| *id).collect();
+    if open.len() == all.len() {
+        return None;
+    }
+    let verb = if open.len() == 1 { "is" } else { "are" };
+    let text = format!("{verb} not protected, unlike the other nodes: give all nodes the same --protected");
+    let brief = |number| format!("{} not protected", count_are(number, "node"));
+    finding("protection-differs", "node", open.iter(), text, brief)
+}
+
 /// Whether the disk of this node has too little free space.
 pub(super) fn is_short_of_space(node: &NodeStatus) -> bool {
     node.lacks_room || node.disk_free.is_some_and(|bytes| bytes < DISK_FREE_MIN)
@@ -145,7 +180,13 @@ pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
 /// How to report one complaint: its kind, a predicate, a text suffix, and the singular and plural
 /// verb phrases.
 type ComplaintRule = (&'static str, fn(&NodeWarnings) -> bool, &'static str, [&'static str; 2]);
-const COMPLAINT_RULES: [ComplaintRule; 6] = [
+const COMPLAINT_RULES: [ComplaintRule; 7] = [
+    (
+        "leader-stuck",
+        |told| told.stuck_leader,
+        ": it cannot reconfigure instances, commit changes, or be reached. Check the nodes' disks and addresses, or restart it",
+        ["leads but cannot fail over", "lead but cannot fail over"],
+    ),
     (
         "node-not-ready",
         |told| told.not_ready,

@@ -15,6 +15,8 @@ const READY_WITHIN_MS: DurationMs = 30_000;
 /// Stall time tolerated per window. Lower than the alert's 10 %, because the alert only samples
 /// some moments.
 const STALLED_MS_MAX: DurationMs = RECENT_MS / 20;
+/// How long a leader may be unable to act. A leadership transfer pauses it for up to three seconds.
+const STUCK_LEADER_MS: DurationMs = 5_000;
 const DENIED_LOGINS_MAX: u64 = 20;
 
 /// A node's client counters. `slow_subscribers` and `denied_logins` are totals since startup.
@@ -39,6 +41,9 @@ struct Totals {
 pub struct SelfCheck {
     looked_at: Option<Instant>,
     was_ready_at: Option<Instant>,
+    /// Since when this node has led without being able to act.
+    stuck_since: Option<Instant>,
+    last_applied: u64,
     stalled_ms: DurationMs,
     kept: VecDeque<(Instant, Totals)>,
 }
@@ -53,6 +58,13 @@ impl SelfCheck {
         if node.answers() || self.was_ready_at.is_none() {
             self.was_ready_at = Some(now);
         }
+        let has_applied = std::mem::replace(&mut self.last_applied, node.last_applied) != node.last_applied;
+        let cannot_commit = node.last_log > node.last_applied && !has_applied;
+        // Without a vote of another node, no quorum above 1 is reached.
+        let is_unreachable = node.peers.iter().any(|peer| peer.cannot_call)
+            && node.peers.iter().all(|peer| peer.cannot_call || peer.down);
+        let is_stuck = node.leads() && (node.lacks_lease || cannot_commit || is_unreachable);
+        self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
         let totals = Totals {
             slow_subscribers: load.slow_subscribers,
             denied_logins: load.denied_logins,
@@ -68,6 +80,9 @@ impl SelfCheck {
             many_clients: load.clients * 5 > load.clients_max * 4,
             slow_subscribers: totals.slow_subscribers > before.slow_subscribers,
             denied_logins: totals.denied_logins - before.denied_logins > DENIED_LOGINS_MAX,
+            stuck_leader: self
+                .stuck_since
+                .is_some_and(|since| now.since(since) >= STUCK_LEADER_MS),
         }
     }
 
@@ -86,6 +101,7 @@ impl SelfCheck {
 
 #[cfg(test)]
 mod tests {
+    use cfgserver_leader::messages::{PeerStatus, RaftRole};
     use cfgserver_model::CertificateExpiry;
 
     use super::*;
@@ -146,5 +162,34 @@ mod tests {
             };
         };
         assert!(complaints(expires).certificate);
+    }
+
+    #[test]
+    fn a_leader_is_stuck_if_it_cannot_act_for_seconds_but_not_while_it_is_busy_or_hands_over() {
+        let stuck_after = |change: fn(&mut NodeStatus, u64)| {
+            let mut check = SelfCheck::default();
+            let mut node = NodeStatus {
+                role: RaftRole::Leader,
+                leader: Some(0),
+                ..NodeStatus::default()
+            };
+            (0..60).find(|second| {
+                change(&mut node, *second);
+                let now = START.plus(second * 1_000);
+                check.check(&node, &ClientLoad::default(), now, WALL).stuck_leader
+            })
+        };
+        assert_eq!(stuck_after(|node, _| node.lacks_lease = true), Some(5));
+        let unreachable = |node: &mut NodeStatus, _| {
+            node.peers = vec![PeerStatus::default(); 2];
+            (node.peers[0].down, node.peers[1].cannot_call) = (true, true);
+        };
+        assert_eq!(stuck_after(unreachable), Some(5));
+        assert_eq!(stuck_after(|node, _| node.last_log = 1), Some(5));
+        assert_eq!(stuck_after(|node, second| node.lacks_lease = second % 5 != 0), None);
+        assert_eq!(
+            stuck_after(|node, second| (node.last_applied, node.last_log) = (second, second + 9)),
+            None
+        );
     }
 }

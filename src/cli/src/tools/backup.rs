@@ -38,7 +38,8 @@ survive, pick the one with the highest last-applied in CFG NODES.
   cfgserver serve ...                                        # with the node's previous options
   redis-cli -p 26379 CFG NODE ADD 4 10.1.0.12:26379          # add new nodes, with new IDs and empty data directories
 
-Changes that only the lost nodes had are gone. Never restart those nodes with their old data.
+Changes that only the lost nodes had are gone. Never restart those nodes with their old data. Groups with a quorum above 1 do not fail
+over until enough nodes have been added.
 
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
@@ -109,6 +110,12 @@ pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &O
     }
     let backup = Backup::read(&file).with_context(|| format!("{name} cannot be restored"))?;
     let described = described(&backup);
+    let quorums: Vec<u32> = backup.state.groups().map(|group| group.config.quorum).collect();
+    let protection = if backup.state.header().protected {
+        "The cluster is protected: remote clients are read-only until they authenticate."
+    } else {
+        "The backup does not record protected mode. To make remote clients read-only, start each node with --protected yes."
+    };
     let (incarnation, now) = (random::hex::<16>()?, Clock::start().wall());
     let node = (id, incarnation.clone());
     let owner = OwnershipGuard(dir);
@@ -125,11 +132,24 @@ pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &O
     };
     say(&format!(
         "{described}\nRestored to {}. Start the node with --data-dir {} --node-id {id}; it is a single-node cluster, and \
-         maintenance is paused.\nNever restart a node of the old cluster with its old data.\n{of_root}",
+         maintenance is paused.\n{}{protection}\nNever restart a node of the old cluster with its old data.\n{of_root}",
         dir.display(),
-        shell::path(dir)
+        shell::path(dir),
+        quorum_warning(&quorums)
     ));
     Ok(EXIT_OK)
+}
+
+/// Returns a line about the groups that a single node cannot fail over, or nothing if there are none.
+fn quorum_warning(quorums: &[u32]) -> String {
+    let too_high = quorums.iter().filter(|quorum| **quorum > 1);
+    let Some(highest) = too_high.clone().max() else {
+        return String::new();
+    };
+    format!(
+        "No automatic failover for {} with a quorum above 1: add nodes until there are {highest}, or run SENTINEL SET GROUP quorum 1.\n",
+        count(too_high.count() as u64, "group")
+    )
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
@@ -159,8 +179,9 @@ pub fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
         consensus::inspect_survivor(&store).with_context(|| format!("cannot recover from {}", dir.display()))?;
     if survivor.lost.is_empty() {
         say(&format!(
-            "Node {} is already a single-node cluster: start it.\n",
-            survivor.node
+            "Node {} is already a single-node cluster: start it.\n{}",
+            survivor.node,
+            quorum_warning(&survivor.quorums)
         ));
         return Ok(EXIT_OK);
     }
@@ -182,10 +203,11 @@ fn warning(survivor: &Survivor) -> String {
     format!(
         "Node {} has {} and will become a single-node cluster.\nLost: {}, and any changes that only those nodes had. Never \
          restart them with their old data: two clusters would promote replicas of the same groups.\nKept: {} that may never \
-         have been confirmed.\n",
+         have been confirmed.\n{}",
         survivor.node,
-        count(survivor.groups as u64, "group"),
+        count(survivor.quorums.len() as u64, "group"),
         lost.join(", "),
-        count(survivor.unconfirmed, "change")
+        count(survivor.unconfirmed, "change"),
+        quorum_warning(&survivor.quorums)
     )
 }
