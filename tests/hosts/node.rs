@@ -26,6 +26,7 @@ const DISK_MIB: u64 = 512;
 pub(crate) struct Node {
     pub(crate) id: u64,
     pub(crate) host: Host,
+    port: u16,
     words: Vec<String>,
     folder: PathBuf,
     pub(crate) disk: Disk,
@@ -51,6 +52,7 @@ impl Node {
         Self {
             id,
             host: Host::new(&format!("node-{id}"), ip),
+            port: PORT,
             words: words
                 .into_iter()
                 .flat_map(|(flag, value)| [flag.to_owned(), value])
@@ -70,7 +72,15 @@ impl Node {
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        (self.host.ip, PORT).into()
+        (self.host.ip, self.port).into()
+    }
+
+    /// Every later start is at another port.
+    pub(crate) fn move_to(&mut self, port: u16) {
+        let from = self.address().to_string();
+        self.port = port;
+        let to = self.address().to_string();
+        self.words.iter_mut().for_each(|word| *word = word.replace(&from, &to));
     }
 
     /// Starts the process; does not wait for it.

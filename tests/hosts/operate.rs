@@ -9,6 +9,7 @@ mod clients;
 mod complaints;
 mod deck;
 mod design;
+mod failover_check;
 mod fleet;
 mod fleet_file;
 mod joined;
@@ -103,6 +104,11 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         todo::finish(&mut run);
         let is_planned = steps.iter().all(|step| step.kind == Kind::Planned);
         lost = judge.judge(&mut run, if is_planned { Kind::Planned } else { Kind::Accident });
+        lost.append(&mut run.take_violations());
+        if lost.is_empty() {
+            failover_check::kill_a_primary(&mut run);
+            lost = judge.judge(&mut run, Kind::Accident);
+        }
         done += 1;
     }
     let late_ms = run.clients.pulse.take_ms();

@@ -8,18 +8,20 @@ use crate::{guides, operate};
 
 /// Fixed rounds instead of a duration, so that a slow machine tests as much as a fast one. They are named, because a new kind of
 /// step reorders the rounds of every seed.
-const OPERATE: [&str; 11] = [
+const OPERATE: [&str; 13] = [
     operate::WORD,
     "--seed",
     "1",
     "--steps",
-    "1,2,3",
+    "1,2,3,4",
     "--step",
     "kill-node,second-primary,mishap",
     "--step",
     "node-clock,drain",
     "--step",
     "restart-agent,kill-primary",
+    "--step",
+    "abandoned-transfer,replace-all-nodes",
 ];
 
 pub(crate) fn all() -> Vec<Trial> {

@@ -10,6 +10,7 @@ use super::fleet::{Fleet, Group, published_by};
 use super::operator;
 use super::proxies::Proxy;
 use super::server::Server;
+use crate::node::Node;
 
 /// What is not well; `None` if all is.
 pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> Option<String> {
@@ -51,6 +52,9 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
     if let Some(text) = split_complaint(fleet).or_else(|| fleet.shards.iter().find_map(|shards| shards.complaint())) {
         return Some(text);
     }
+    if let Some(text) = fleet.nodes.iter().find_map(protection_complaint) {
+        return Some(text);
+    }
     let of_status = fleet.nodes.iter().find_map(|node| {
         let Some(glance) = look(node.address()) else {
             return Some(format!("node {} shows no status", node.id));
@@ -58,6 +62,15 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
         (!glance.is_ok()).then(|| format!("node {} says {}", node.id, glance.problems()))
     });
     of_status.or_else(|| fleet.proxies.iter().find_map(Proxy::read_complaint))
+}
+
+/// Without a password, a node refuses changes and large requests, however it came into the cluster.
+fn protection_complaint(node: &Node) -> Option<String> {
+    let change = node.call(&["SENTINEL", "REMOVE", "no-such-group"]);
+    let large = node.call(&["PING", &"x".repeat(20_000)]);
+    let is_protected = change.as_ref().is_some_and(|reply| reply.text().starts_with("NOAUTH"))
+        && large.is_some_and(|reply| reply.is_error());
+    (!is_protected).then(|| format!("node {} is not protected: {change:?}", node.id))
 }
 
 /// A split that has not ended, and what it waits for.

@@ -100,19 +100,19 @@ impl Fleet {
             fleet.joined = Joined::start(&fleet.hosts, &fleet.programs);
         }
         fleet.nodes.iter_mut().for_each(Node::wait_ready);
-        let password = format!(">{PASSWORD}");
+        // The nodes are protected, so the first user is made on the host of one.
+        let data = fleet.nodes[0].disk.data().display().to_string();
         let words = [
-            "ACL",
-            "SETUSER",
+            "reset-password",
+            "--data-dir",
+            &data,
+            "--user",
             USER,
-            "on",
-            &password,
-            "allkeys",
-            "allchannels",
-            "allcommands",
+            "--password-file",
+            "password",
         ];
         wait_for("the operator has a login", FORMED, || {
-            fleet.nodes[0].call(&words).filter(Value::is_ok)
+            (operator::run(&words).code == 0).then_some(())
         });
         wait_for("host names are turned on", FORMED, || {
             let words = ["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"];
@@ -470,6 +470,8 @@ fn nodes(authority: &Authority) -> Vec<Node> {
             &ca,
             "--info-every-ms",
             INFO_EVERY_MS,
+            "--protect-new-cluster",
+            "yes",
         ])
     };
     (1..=NODES).map(node).collect()

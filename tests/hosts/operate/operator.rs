@@ -136,9 +136,13 @@ pub(crate) fn run(line: &[&str]) -> Done {
 
 /// One request to a node on a connection of its own, with the login; `None` when there is no reply.
 pub(crate) fn ask(node: &Node, words: &[&str]) -> Option<Value> {
+    log_in(node)?.try_call(words).ok()
+}
+
+pub(crate) fn log_in(node: &Node) -> Option<Client> {
     let mut client = Client::reach(node.address(), PATIENCE).ok()?;
     client.try_call(&["AUTH", USER, PASSWORD]).ok()?;
-    client.try_call(words).ok()
+    Some(client)
 }
 
 /// `cfgserver backup > FILE`

@@ -13,6 +13,7 @@ use cfgserver_test_support::client::{Client, Value};
 
 use super::fleet::Fleet;
 use super::joined;
+use super::operator::{self, USER};
 use super::proxy_starts::{self, Restarts};
 use super::writer::Book;
 use crate::crew::Stop;
@@ -108,9 +109,11 @@ impl Proxy {
             .map(|node| format!("\"{}\"", node.address()))
             .collect();
         let agent = format!(
-            "nodes = [{}]\nstate-dir = \"{}/agent\"\n[proxy]\nkind = \"nutcracker\"\nnames = true\ntemplate = \"nutcracker.yml\"\n\
+            "nodes = [{}]\nuser = \"{USER}\"\npassword-file = {:?}\n\
+             state-dir = \"{}/agent\"\n[proxy]\nkind = \"nutcracker\"\nnames = true\ntemplate = \"nutcracker.yml\"\n\
              run = {:?}\n[pools]\n{READ_POOL}-read = {{ pool = \"{READ_POOL}\", reads = true, or-primary = true }}\n",
             nodes.join(", "),
+            operator::folder().join("password"),
             proxy.folder.display(),
             proxy_starts::COMMAND,
         );

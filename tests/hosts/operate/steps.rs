@@ -88,6 +88,9 @@ const OF_EVERY_FLEET: &[Step] = &[
     planned("go-home", 2, regions::go_home),
     planned("restart-nodes", 3, nodes::restart_nodes),
     planned("replace-node", 1, nodes::replace_node),
+    planned("replace-all-nodes", 1, nodes::replace_all_nodes),
+    planned("move-node", 1, nodes::move_node),
+    planned("transfer-leader", 3, nodes::transfer_leader),
     planned("restore", 2, nodes::restore),
     accident("takeover", 3, regions::take_over),
     accident("lost-majority", 2, shards::lose_majority),
@@ -111,5 +114,6 @@ const OF_EVERY_FLEET: &[Step] = &[
     accident("accepted-loss", 1, outages::wait_runs_out),
     accident("forced-failover", 1, outages::forced_failover),
     accident("mishap", 1, mishaps::strike),
+    accident("abandoned-transfer", 1, nodes::abandon_transfer),
     accident("kill-node", 1, nodes::kill_node),
 ];

@@ -33,7 +33,7 @@ pub(super) fn strike(run: &mut Run) {
     (mishap.strike)(run, lasts_ms);
 }
 
-fn leader(run: &Run) -> usize {
+pub(super) fn leader(run: &Run) -> usize {
     let id = run.fleet.nodes.iter().find_map(|node| {
         let reply = node.call(&["INFO", "raft"])?;
         let line = reply

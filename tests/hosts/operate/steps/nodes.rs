@@ -1,11 +1,13 @@
-//! Nodes that are restarted, die, are replaced, and are restored from a backup.
+//! Nodes that are restarted, die, hand over, are moved and replaced, and are restored from a backup.
 
 use std::time::Duration;
 
 use crate::moment::{last, ms, within};
+use crate::node::PORT;
 use crate::operate::design::SPLIT_POOL;
 use crate::operate::operator;
 use crate::operate::run::Run;
+use crate::operate::steps::mishaps::leader;
 use crate::operate::steps::restarts::forgive_redis_6;
 
 const READY: Duration = Duration::from_secs(60);
@@ -58,8 +60,7 @@ pub(super) fn kill_node(run: &mut Run) {
 
 /// A node has lost its disk: it comes back under a new id.
 pub(super) fn replace_node(run: &mut Run) {
-    if !run.fleet.nodes.iter_mut().any(|node| node.process.is_running()) {
-        // All are lost, and the restore replaces them.
+    if are_all_lost(run) {
         return;
     }
     let node = run.chance.index(run.fleet.nodes.len());
@@ -71,15 +72,98 @@ pub(super) fn replace_node(run: &mut Run) {
         // All nodes were founded again meanwhile.
         return;
     }
-    // With another node away, no majority is left, and no node can be replaced.
-    run.fleet.mend_all();
-    for other in (0..run.fleet.nodes.len()).filter(|other| *other != node) {
-        run.fleet.nodes[other].process.thaw();
-        run.fleet.start_node(other);
-    }
+    gather(run, Some(node));
     let helper = (node + 1) % run.fleet.nodes.len();
     change_nodes(run, helper, &["CFG", "NODE", "REMOVE", &id.to_string()]);
     join(run, node, helper);
+}
+
+/// Brings back all nodes but one. With another node away, no majority would be left for a membership change.
+fn gather(run: &mut Run, except: Option<usize>) {
+    run.fleet.mend_all();
+    for other in (0..run.fleet.nodes.len()).filter(|other| Some(*other) != except) {
+        run.fleet.nodes[other].process.thaw();
+        run.fleet.start_node(other);
+    }
+}
+
+/// Whether all nodes are lost, so that a restore is about to replace them.
+fn are_all_lost(run: &mut Run) -> bool {
+    !run.fleet.nodes.iter_mut().any(|node| node.process.is_running())
+}
+
+/// Each running node is removed and replaced in turn, the leader too.
+pub(super) fn replace_all_nodes(run: &mut Run) {
+    run.meanwhile();
+    if are_all_lost(run) {
+        return;
+    }
+    gather(run, None);
+    for node in 0..run.fleet.nodes.len() {
+        let (id, helper) = (run.fleet.nodes[node].id, (node + 1) % run.fleet.nodes.len());
+        run.say(format!("node {id} is removed while it runs"));
+        change_nodes(run, helper, &["CFG", "NODE", "REMOVE", &id.to_string()]);
+        join(run, node, helper);
+    }
+}
+
+/// A node moves to another port, and back to the one that agents and keepers know.
+pub(super) fn move_node(run: &mut Run) {
+    run.meanwhile();
+    if are_all_lost(run) {
+        return;
+    }
+    gather(run, None);
+    let node = run.chance.index(run.fleet.nodes.len());
+    let helper = (node + 1) % run.fleet.nodes.len();
+    for port in [PORT + 1, PORT] {
+        let moved = &mut run.fleet.nodes[node];
+        moved.process.stop();
+        moved.move_to(port);
+        moved.start();
+        let (id, address) = (moved.id.to_string(), moved.address().to_string());
+        run.say(format!("node {id} moves to {address}"));
+        change_nodes(run, helper, &["CFG", "NODE", "MOVE", &id, &address]);
+    }
+}
+
+/// Each node leads in turn.
+pub(super) fn transfer_leader(run: &mut Run) {
+    for node in 0..run.fleet.nodes.len() {
+        let id = run.fleet.nodes[node].id.to_string();
+        run.say(format!("leadership is transferred to node {id}"));
+        let (via, words) = (
+            run.chance.index(run.fleet.nodes.len()),
+            ["CFG", "LEADER", "TRANSFER", &id],
+        );
+        if run.is_alone() {
+            change_nodes(run, via, &words);
+        } else {
+            // The node or the majority may be away.
+            operator::ask(&run.fleet.nodes[via], &words);
+        }
+        run.meanwhile();
+    }
+}
+
+/// A node is killed while it forwards a leadership transfer, which has to wait for the orders of a switchover.
+pub(super) fn abandon_transfer(run: &mut Run) {
+    let via = (leader(run) + 1) % run.fleet.nodes.len();
+    let group = run.chance.pick(&run.fleet.groups).name.clone();
+    let (id, delay_ms) = (run.fleet.nodes[via].id, run.chance.within(0, 50));
+    run.say(format!(
+        "{group} switches over, and node {id} is killed {delay_ms} ms after it has forwarded a transfer"
+    ));
+    operator::ask(&run.fleet.nodes[via], &["SENTINEL", "FAILOVER", &group, "COORDINATED"]);
+    let Some(mut client) = operator::log_in(&run.fleet.nodes[via]) else {
+        // Another step has taken the node away.
+        return;
+    };
+    _ = client.send(&["CFG", "LEADER", "TRANSFER"]);
+    last(delay_ms);
+    run.fleet.nodes[via].process.kill();
+    run.meanwhile();
+    run.fleet.start_node(via);
 }
 
 /// Starts a node empty under a new id, and adds it.
