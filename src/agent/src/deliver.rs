@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
+use cfgserver_io::watch;
 use cfgserver_model::{Instant, Timestamp};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 

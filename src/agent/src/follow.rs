@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
+use cfgserver_io::watch;
 use cfgserver_model::{HostPort, Instant};
 use connection::Connection;
 pub use connection::{Connector, read_password};
@@ -32,7 +33,6 @@ pub use recorder::{NodeFault, TrackerStatus};
 use replies::NodeInfo;
 pub use report::{ProxyReport, ProxyState, RestartPermit, deregister, forget_proxy, report};
 use session::Session;
-use tokio::sync::watch;
 
 use crate::run::Board;
 use crate::state::{SavedState, StateDir};

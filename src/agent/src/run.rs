@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
-use tokio::sync::watch;
+use cfgserver_io::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 

@@ -16,10 +16,10 @@ mod thread_waker;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-use cfgserver_io::lock;
+use cfgserver_io::{Guard, lock};
 use cfgserver_model::{Event, Revision};
 use cfgserver_state::State;
 use cfgserver_state::sentinel::{self, RenderedEvent, StateTransition};
@@ -157,7 +157,7 @@ impl EventHub {
 }
 
 impl HubState {
-    fn lock(&self) -> MutexGuard<'_, Queues> {
+    fn lock(&self) -> Guard<'_, Queues> {
         lock(&self.queues)
     }
 

@@ -25,6 +25,7 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
+use cfgserver_io::watchdog::Pulse;
 use cfgserver_io::{lock, watch};
 use cfgserver_leader::messages::{RaftRole, WriteError};
 use cfgserver_model::{Address, Event, Histogram, InfoLayouts, Instant, MyId, NodeId, Term};
@@ -161,6 +162,8 @@ impl Probe {
         });
         let tasks = &parts.tasks;
         let on = shared.runtime.handle();
+        let pulse = Pulse::new("probe", shared.clock);
+        tasks.spawn_on("probe-pulse", on, tasks.until_stopped(pulse.watch_thread()));
         tasks.spawn_on("probe-stalls", on, tasks.until_stopped(stalls::run(shared.clone())));
         tasks.spawn_on(
             "probe-roster",

@@ -2,10 +2,10 @@
 //! new connections and could otherwise not be failed over, but the probe is already connected.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_io::lock;
+use cfgserver_io::{Guard, lock};
 use cfgserver_model::Address;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 
@@ -61,7 +61,7 @@ impl ConnectionLender {
         }
     }
 
-    fn wanted(&self) -> MutexGuard<'_, BTreeMap<Address, oneshot::Sender<LinkGuard>>> {
+    fn wanted(&self) -> Guard<'_, BTreeMap<Address, oneshot::Sender<LinkGuard>>> {
         lock(&self.wanted)
     }
 }

@@ -12,6 +12,7 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
+use cfgserver_io::watch;
 use cfgserver_leader::messages::{NodeStatus, WriteError, WriteReply};
 use cfgserver_model::{Address, Event, Group, HostName, MyId, Node, NodeId, RequestedBy, Setting, Term};
 use cfgserver_node::board::Board;
@@ -21,7 +22,6 @@ use cfgserver_raft::consensus::{LeaderApi, Leadership};
 use cfgserver_redis::ConnectionLender;
 use cfgserver_state::{Command, Entry, State};
 use futures_util::future::BoxFuture;
-use tokio::sync::watch;
 
 use super::name;
 use crate::servers::{Server, wait_for};

@@ -8,6 +8,7 @@ use cfgserver_failover::detection::{Vote, VoteAck, VoteReport, VoteVerdict};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
+use cfgserver_io::watch;
 use cfgserver_leader::messages::{NodeStatus, WriteError};
 use cfgserver_model::{
     Address, Event, EventKind, GroupId, GroupName, InstanceInfo, Instant, MyId, NodeId, Setting, Sighting, Sightings,
@@ -17,7 +18,6 @@ use cfgserver_node::board::Board;
 use cfgserver_node::probe::{LocalEventSink, Probe, ProbeParts, ProbeSettings, VoteTransport};
 use cfgserver_state::{Command, CommandOutcome, Entry, ReplicatedMember, State, apply};
 use futures_util::future::BoxFuture;
-use tokio::sync::watch;
 
 use crate::servers::{Server, wait_for};
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{ClusterWatch, FormerClients, LeaderContext, LeaderObservations, OrderLinks};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::planned_work::{PlannedStep, PlannedWorkReconciler};
 use cfgserver_leader::rollout::SettingsCache;
+use cfgserver_model::locks::{Guard, lock};
 use cfgserver_model::{
     Address, ClockReading, GroupId, HostName, Instant, NodeId, RedisClusterName, RequestedBy, Sighting, Sightings,
     Term, Timestamp,
@@ -205,24 +206,24 @@ impl LeaderContext for Context {
         BTreeMap::new()
     }
 
-    fn registry(&self) -> MutexGuard<'_, ProxyRegistry> {
-        self.registry.lock().unwrap()
+    fn registry(&self) -> Guard<'_, ProxyRegistry> {
+        lock(&self.registry)
     }
 
-    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache> {
-        self.settings.lock().unwrap()
+    fn redis_settings(&self) -> Guard<'_, SettingsCache> {
+        lock(&self.settings)
     }
 
-    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry> {
-        self.keepers.lock().unwrap()
+    fn keepers(&self) -> Guard<'_, KeeperRegistry> {
+        lock(&self.keepers)
     }
 
-    fn former_clients(&self) -> MutexGuard<'_, FormerClients> {
-        self.former_clients.lock().unwrap()
+    fn former_clients(&self) -> Guard<'_, FormerClients> {
+        lock(&self.former_clients)
     }
 
-    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters> {
-        self.redis_clusters.lock().unwrap()
+    fn redis_clusters(&self) -> Guard<'_, ObservedClusters> {
+        lock(&self.redis_clusters)
     }
 
     fn orders(&self) -> &AtomicUsize {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use cfgserver_io::net;
 use cfgserver_io::tasks::Tasks;
+use cfgserver_io::watch;
 use cfgserver_model::{Address, CollectMap};
 use futures_util::future::join_all;
-use tokio::sync::watch;
 
 use crate::proxy_file::{ProxyServer, Template};
 use crate::run::publish;

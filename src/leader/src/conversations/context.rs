@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use cfgserver_failover::planner::Order;
+use cfgserver_model::locks::Guard;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
@@ -39,11 +40,11 @@ pub trait LeaderContext: Send + Sync {
     fn sightings(&self) -> &dyn Sightings;
     /// Returns this node's sightings of all instances of a group.
     fn seen(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
-    fn registry(&self) -> MutexGuard<'_, ProxyRegistry>;
-    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache>;
-    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry>;
-    fn former_clients(&self) -> MutexGuard<'_, FormerClients>;
-    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters>;
+    fn registry(&self) -> Guard<'_, ProxyRegistry>;
+    fn redis_settings(&self) -> Guard<'_, SettingsCache>;
+    fn keepers(&self) -> Guard<'_, KeeperRegistry>;
+    fn former_clients(&self) -> Guard<'_, FormerClients>;
+    fn redis_clusters(&self) -> Guard<'_, ObservedClusters>;
     /// Returns the counter of in-flight requests that change instances.
     fn orders(&self) -> &AtomicUsize;
 

@@ -6,10 +6,11 @@
 //! fleet. Callers render the content.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use cfgserver_api::view::{self, ListBuilder, View};
+use cfgserver_io::lock;
 use cfgserver_model::resp::Protocol;
 use cfgserver_model::{AnnounceMode, DurationMs, Instant, Revision};
 use cfgserver_state::State;
@@ -122,7 +123,7 @@ impl<K: PartialEq, T: Clone> ListCache<K, T> {
         view: &View<'_>,
         make: impl FnOnce() -> T,
     ) -> T {
-        let mut shelf = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shelf = lock(&self.0);
         // Read before the list is encoded: a verdict that changes meanwhile may be in the list or not.
         let verdicts = verdicts.load(Ordering::Acquire);
         let revision = view.state.revision();

@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
-use cfgserver_io::lock;
+use cfgserver_io::{Guard, lock};
 use cfgserver_model::Revision;
 use cfgserver_state::sentinel::RenderedEvent;
 use futures_util::task::AtomicWaker;
@@ -212,7 +212,7 @@ impl Queue {
         self.waiter.register(waiter);
     }
 
-    fn lock(&self) -> MutexGuard<'_, EventQueueState> {
+    fn lock(&self) -> Guard<'_, EventQueueState> {
         lock(&self.content)
     }
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::rollout::SettingsCache;
+use cfgserver_model::locks::{Guard, lock};
 use cfgserver_model::{
     Address, ClockReading, Fork, GroupId, HostName, Instant, LossCount, NodeId, RequestedBy, Sighting, Sightings, Term,
 };
@@ -208,28 +209,28 @@ impl LeaderContext for Context {
         self.moment().seen.get(&group).cloned().unwrap_or_default()
     }
 
-    fn registry(&self) -> MutexGuard<'_, ProxyRegistry> {
-        self.registry.lock().unwrap()
+    fn registry(&self) -> Guard<'_, ProxyRegistry> {
+        lock(&self.registry)
     }
 
-    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache> {
-        self.settings.lock().unwrap()
+    fn redis_settings(&self) -> Guard<'_, SettingsCache> {
+        lock(&self.settings)
     }
 
-    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry> {
-        self.keepers.lock().unwrap()
+    fn keepers(&self) -> Guard<'_, KeeperRegistry> {
+        lock(&self.keepers)
     }
 
     fn node(&self) -> NodeId {
         self.wires.node
     }
 
-    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters> {
-        self.redis_clusters.lock().unwrap()
+    fn redis_clusters(&self) -> Guard<'_, ObservedClusters> {
+        lock(&self.redis_clusters)
     }
 
-    fn former_clients(&self) -> MutexGuard<'_, FormerClients> {
-        self.former_clients.lock().unwrap()
+    fn former_clients(&self) -> Guard<'_, FormerClients> {
+        lock(&self.former_clients)
     }
 
     fn orders(&self) -> &AtomicUsize {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -12,11 +12,12 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::net::{self, Listener, Stream, TlsPolicy};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
-use cfgserver_io::{lock, random};
+use cfgserver_io::watch;
+use cfgserver_io::{Guard, lock, random};
 use cfgserver_model::resp::{Protocol, ProtocolError, Reply, Request, RequestDecoder, RequestLimits, encode};
 use cfgserver_model::{Address, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::tools::fake_fleet::answer::{FakeSession, answer};
@@ -38,7 +39,7 @@ pub(super) struct ListenerState {
 
 impl ListenerState {
     /// Locks the fleet. The lock must not be held across an await.
-    pub(super) fn lock(&self) -> MutexGuard<'_, FleetServer> {
+    pub(super) fn lock(&self) -> Guard<'_, FleetServer> {
         lock(&self.server)
     }
 }

@@ -1,11 +1,12 @@
 //! Slot queries and orders. A migration needs thousands of them, so connections are cached.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_failover::detection::with_rename_hint;
+use cfgserver_model::locks::{Guard, lock};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, InstanceInfo, Instant, Term};
 
@@ -45,12 +46,12 @@ pub(super) struct SlotConnectionCache {
 }
 
 impl SlotConnectionCache {
-    pub(super) fn sent_ahead(&self) -> MutexGuard<'_, (i64, Instant)> {
-        locked(&self.sent_ahead)
+    pub(super) fn sent_ahead(&self) -> Guard<'_, (i64, Instant)> {
+        lock(&self.sent_ahead)
     }
 
-    pub(super) fn verification(&self) -> MutexGuard<'_, Verification> {
-        locked(&self.verification)
+    pub(super) fn verification(&self) -> Guard<'_, Verification> {
+        lock(&self.verification)
     }
 }
 
@@ -83,10 +84,6 @@ pub(super) struct SlotClient<'a> {
     pub(super) context: &'a dyn LeaderContext,
     pub(super) config: &'a GroupConfig,
     pub(super) kept: &'a SlotConnectionCache,
-}
-
-fn locked<T>(links: &Mutex<T>) -> MutexGuard<'_, T> {
-    links.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Builds a request from space-separated `text`, followed by binary args such as keys.
@@ -135,7 +132,7 @@ impl SlotClient<'_> {
     /// Sends read-only requests; the replies may include error replies. After a failure the next
     /// call reconnects, possibly to another process.
     pub(super) async fn ask(&self, address: Address, requests: &[Request]) -> Result<Vec<Reply>, SlotJobError> {
-        let kept = locked(&self.kept.questions).remove(&address);
+        let kept = lock(&self.kept.questions).remove(&address);
         let asked = async {
             let mut connection = match kept {
                 Some(connection) => connection,
@@ -150,7 +147,7 @@ impl SlotClient<'_> {
             for some in requests.chunks(QUESTIONS_AT_ONCE) {
                 replies.extend(connection.ask(some, QUERY_TIMEOUT).await?);
             }
-            locked(&self.kept.questions).insert(address, connection);
+            lock(&self.kept.questions).insert(address, connection);
             Ok::<_, OrderError>(replies)
         };
         asked
@@ -180,13 +177,13 @@ impl SlotClient<'_> {
         fence: Fence<'_>,
         requests: &[Request],
     ) -> Result<Vec<Reply>, OrderError> {
-        let kept = locked(&self.kept.orders).remove(&(address, term));
+        let kept = lock(&self.kept.orders).remove(&(address, term));
         let mut connection = match kept.filter(|kept| kept.last_info().run_id == *fence.process) {
             Some(connection) => connection,
             None => open_beside(self.context, (self.login(address), term), QUERY_TIMEOUT).await?,
         };
         let replies = fence.send(connection.as_mut(), requests).await?;
-        locked(&self.kept.orders).insert((address, term), connection);
+        lock(&self.kept.orders).insert((address, term), connection);
         Ok(replies)
     }
 
