@@ -346,11 +346,15 @@ impl ConsensusCore {
 
     pub(super) async fn await_caught_up(&self, id: NodeId, limit: Duration) -> Result<(), WriteError> {
         let goal = self.metrics().last_log_index;
-        let caught_up = |metrics: &Metrics| matched(metrics, id) >= goal;
-        match self.await_metrics(limit, caught_up).await {
-            true => Ok(()),
-            false => Err(refused(format!("node {id} has not caught up in time"))),
+        // A former leader replicates nothing. The calling node repeats the request to its successor.
+        let is_over = |metrics: &Metrics| metrics.state != ServerState::Leader || matched(metrics, id) >= goal;
+        if !self.await_metrics(limit, is_over).await {
+            return Err(refused(format!("node {id} has not caught up in time")));
         }
+        if self.metrics().state != ServerState::Leader {
+            return Err(WriteError::NoLeader);
+        }
+        Ok(())
     }
 
     pub(super) async fn await_metrics(&self, limit: Duration, holds: impl Fn(&Metrics) -> bool) -> bool {
