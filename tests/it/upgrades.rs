@@ -240,3 +240,26 @@ fn upgrade_and_back(version: &str, unknown: &[&str]) {
     node.start();
     node.wait_ready();
 }
+
+#[test]
+#[ignore = "scripts/test --all"]
+fn a_protected_cluster_of_0_5_0_protects_all_its_upgraded_nodes_and_can_be_rolled_back() {
+    let Some(earlier) = released("0.5.0") else { return };
+    let world = Lab::bare();
+    let mut cluster = Cluster::prepare(&world, 3);
+    cluster.nodes.iter_mut().for_each(|node| node.run_program(&earlier));
+    cluster.nodes[1].add_words(&["--protect-new-cluster", "yes"]);
+    cluster.start_all();
+    let this = program();
+    for (program, expected) in [(&this, ["1"; 3]), (&earlier, ["0", "1", "0"]), (&this, ["1"; 3])] {
+        for node in &mut cluster.nodes {
+            node.terminate();
+            node.run_program(program);
+            node.start();
+            node.wait_ready();
+        }
+        wait_until(&format!("the nodes are protected: {expected:?}"), SOON, || {
+            cluster.nodes.iter().map(|node| node.info("protected")).eq(expected)
+        });
+    }
+}

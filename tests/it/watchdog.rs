@@ -83,10 +83,14 @@ fn a_slow_disk_a_paused_machine_and_a_busy_host_end_no_node() {
     paused.freeze();
     let mut reader = starved.client();
     let busy = starve(&lab, &starved);
-    reader.send_bytes(&b"COMMAND DOCS\r\n".repeat(1_000)).unwrap();
+    // Work that the client thread does in one go, and that takes it longer than the test with so little CPU.
+    let work = format!("CLIENT REPLY OFF\r\n{}", "COMMAND DOCS\r\n".repeat(500));
+    reader.send_bytes(work.as_bytes()).unwrap();
     holds_for("all nodes run", STANDSTILL, || {
         slow.is_running() && paused.is_running() && starved.is_running()
     });
+    writer.patience(Duration::from_millis(1));
+    assert!(!writer.read().is_ok_and(|reply| reply.is_ok()), "the disk was not slow");
     slow.disarm();
     paused.thaw();
     drop((busy, reader));

@@ -194,9 +194,14 @@ fn wait_for_stuck_loops() -> Vec<&'static str> {
             usable_ms,
             waits_for_disk: DISK_WAITS.load(Ordering::Relaxed) > 0,
         };
-        let stuck = |watched: &mut WatchedLoop| watched.is_stuck_after(interval).then_some(watched.name);
-        let mut stuck: Vec<_> = loops.iter_mut().filter_map(stuck).collect();
-        if !stuck.is_empty() {
+        let mut is_over = false;
+        for watched in &mut loops {
+            is_over |= watched.is_stuck_after(interval);
+        }
+        if is_over {
+            // The other party of a deadlock may have beaten once more.
+            let stuck = loops.iter().filter(|watched| watched.stuck_ms >= LIMIT_MS / 2);
+            let mut stuck: Vec<_> = stuck.map(|watched| watched.name).collect();
             stuck.dedup();
             return stuck;
         }
@@ -213,7 +218,8 @@ fn exit(stuck: &[&str], code: u8) {
         _ = done.send(());
     });
     _ = logged.recv_timeout(LOG_TIMEOUT);
-    std::process::exit(code.into());
+    // Runs no exit handlers: RocksDB's would wait for its threads, and free what others still use.
+    signal_hook::low_level::exit(code.into());
 }
 
 #[cfg(test)]

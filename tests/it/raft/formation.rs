@@ -47,17 +47,24 @@ async fn a_node_alone_waits_for_the_other_founders() {
 }
 
 #[tokio::test]
-async fn another_secret_is_refused() {
+async fn of_two_founders_with_different_secrets_neither_ends() {
     let (first, a) = reserve();
     let (second, b) = reserve();
     let formation = peers(&[(1, &a), (2, &b)]);
-    let mut plan = Plan::new(1, formation.clone());
-    let one = TestNode::start(plan.clone(), first).await.unwrap();
-    plan = Plan::new(2, formation);
+    let mut plan = Plan::new(2, formation.clone());
     plan.secret = Some("another secret");
-    let refused = reason(TestNode::start(plan, second).await);
-    assert!(refused.contains("wrong cluster secret"), "{refused}");
-    one.kill().await;
+    let odd = TestNode::start(plan, second).await.unwrap();
+    let one = TestNode::start(Plan::new(1, formation.clone()), first).await.unwrap();
+    assert_eq!(one.handle.identity().await.cluster, None);
+    odd.kill().await;
+    let two = TestNode::start(Plan::new(2, formation), listen_again(&b).await)
+        .await
+        .unwrap();
+    let nodes = [one, two];
+    formed(&nodes).await;
+    for node in nodes {
+        node.kill().await;
+    }
 }
 
 #[tokio::test]

@@ -355,9 +355,9 @@ async fn an_addition_is_completed_although_its_caller_has_vanished() {
     second.kill().await;
 }
 
-/// The moved node has the longest log, so it is the one that is elected.
-#[tokio::test]
-async fn a_leader_that_nobody_can_connect_to_hands_over_and_is_moved() {
+/// Restarts the leader at a new address, and one other node. The moved node has the longest log, so it is elected.
+/// Returns these two, and the address and plan of the third, which is stopped.
+async fn elect_a_moved_node() -> (TestNode, TestNode, (String, Plan)) {
     let mut nodes = three(|_| {}).await;
     let moving = nodes.remove(leader(&nodes).await);
     let mut others = Vec::new();
@@ -366,25 +366,50 @@ async fn a_leader_that_nobody_can_connect_to_hands_over_and_is_moved() {
     }
     let unconfirmed = moving.handle.propose(monitor("orders", 6379));
     _ = tokio::time::timeout(Duration::from_millis(100), unconfirmed).await;
-    let mut plan = moving.kill().await;
-    let (listener, address) = reserve();
+    let moved = start_elsewhere(moving).await;
+    let (address, plan) = others.remove(0);
+    let second = TestNode::start(plan, listen_again(&address).await).await.unwrap();
+    until_true("the moved node leads", || moved.leadership().is_leader).await;
+    let is_locked_out = || moved.status().peers.iter().any(|peer| peer.cannot_call);
+    until_true("it knows that it is unreachable", is_locked_out).await;
+    (moved, second, others.remove(0))
+}
+
+async fn start_elsewhere(node: TestNode) -> TestNode {
+    let mut plan = node.kill().await;
     plan.formation = RaftBootstrap::Alone;
-    let moved = TestNode::start(plan, listener).await.unwrap();
-    let mut nodes = Vec::new();
-    for (address, plan) in others {
-        nodes.push(TestNode::start(plan, listen_again(&address).await).await.unwrap());
-        if nodes.len() == 1 {
-            until_true("the moved node leads", || moved.leadership().is_leader).await;
-            let is_locked_out = || moved.status().peers.iter().any(|peer| peer.cannot_call);
-            until_true("it knows that it is unreachable", is_locked_out).await;
-        }
-    }
+    TestNode::start(plan, reserve().0).await.unwrap()
+}
+
+async fn record_move(through: &TestNode, moved: &TestNode) {
+    let (id, address) = (moved.plan.id, moved.address.clone());
+    through.admin(AdminRequest::MoveNode { id, address }).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_leader_that_nobody_can_connect_to_hands_over_and_is_down_until_it_is_moved() {
+    let (moved, second, (address, plan)) = elect_a_moved_node().await;
+    let third = TestNode::start(plan, listen_again(&address).await).await.unwrap();
+    let nodes = [second, third];
     let next = &nodes[leader(&nodes).await];
-    let id = moved.plan.id;
-    next.admin(AdminRequest::MoveNode { id, address }).await.unwrap();
+    let down = || Vec::from_iter(next.status().peers.iter().filter(|peer| peer.down).map(|peer| peer.id));
+    until_true("it is down, although it calls the others", || down() == [moved.plan.id]).await;
+    record_move(next, &moved).await;
     next.monitor("users", 6380).await;
-    until_true("the moved node gets the log", || moved.knows("users")).await;
+    until_true("it is up, and gets the log", || {
+        moved.knows("users") && down().is_empty()
+    })
+    .await;
     for node in nodes.into_iter().chain([moved]) {
         node.kill().await;
     }
+}
+
+#[tokio::test]
+async fn a_moved_leader_that_has_no_successor_records_its_own_address() {
+    let (moved, second, _) = elect_a_moved_node().await;
+    record_move(&moved, &moved).await;
+    second.monitor("users", 6380).await;
+    moved.kill().await;
+    second.kill().await;
 }

@@ -563,4 +563,6 @@ fn a_quorum_that_needs_the_node_of_a_drained_host_is_a_problem() {
     fleet.node.peers[3].down = true;
     let problem = ("quorum-too-high".into(), vec!["orders-server001".into()]);
     assert_eq!(kinds_and_names(&fleet), [problem]);
+    let is_blocked = |name| !fleet.group_status(name).cannot_fail_over.is_empty();
+    assert!(is_blocked("orders-server001") && !is_blocked("orders-server002"));
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use cfgserver_model::resp::{Protocol, Reply, Request, RequestLimits};
 use cfgserver_model::{Group, GroupName, Instant};
+use cfgserver_state::State;
 use cfgserver_state::sentinel::{RenderedEvent, SWITCH_CHANNEL};
 
 use crate::commands::access::Access;
@@ -106,12 +107,18 @@ impl Session {
         self.id
     }
 
-    /// Returns how much memory the names and subscriptions that the client has sent take.
-    pub fn held_bytes(&self) -> usize {
+    /// Returns how much memory the client has made its session take. Tracking one address per group is not counted,
+    /// because every Sentinel-aware proxy needs that.
+    pub fn held_bytes(&self, state: &State) -> usize {
+        /// A typical name, and its entry.
+        const TRACKED_NAME_BYTES: usize = 256;
         let (operator, reason) = self.access.operator();
         let names = self.name.len() + self.library_name.len() + self.library_version.len();
+        let prefixes = self.tracking.iter().flat_map(Tracking::prefixes);
+        let words = RequestLimits::cost_of(self.channels.iter().chain(&self.patterns).chain(prefixes));
+        let unknown_groups = self.sent_addresses.name_count().saturating_sub(state.group_count());
         // The line of CLIENT LIST repeats the names.
-        2 * names + operator.len() + reason.len() + RequestLimits::cost_of(self.channels.iter().chain(&self.patterns))
+        2 * names + operator.len() + reason.len() + words + unknown_groups * TRACKED_NAME_BYTES
     }
 
     /// Returns the client's address as `ip:port`.
@@ -320,7 +327,7 @@ impl Session {
 
     /// Restores the state of a new connection, for RESET.
     pub(super) fn reset(&mut self) {
-        self.access = Access::default();
+        self.access = Access::new(&self.peer, &self.local);
         self.protocol = Protocol::Resp2;
         self.name.clear();
         self.answers = ReplyMode::On;
@@ -464,5 +471,14 @@ mod tests {
             )
             .unwrap();
         assert!(session.subscribe(SubscriptionKind::Channel, &Bytes::from("b")).is_err());
+    }
+
+    #[test]
+    fn subscriptions_and_lookups_of_unknown_groups_count_as_held_memory() {
+        let (mut session, state) = (Session::default(), State::default());
+        session.channels.insert(Bytes::from(vec![b'a'; 1_000]));
+        let subscribed = session.held_bytes(&state);
+        session.sent_addresses.record_failed_lookup(&state, &[b'g'; 200]);
+        assert!(subscribed >= 1_000 && session.held_bytes(&state) >= subscribed + 200);
     }
 }

@@ -28,6 +28,9 @@ pub struct GroupStatus {
     /// Why the primary refuses writes, though it is up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refuses_writes: Vec<String>,
+    /// Why the nodes could not fail the group over, whatever its instances are like. Empty if they could.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cannot_fail_over: String,
     /// Issues that an operator should correct.
     pub warnings: Vec<String>,
     /// The pool servers that this group backs.
@@ -147,6 +150,7 @@ impl GroupStatus {
             name: group.name.to_string(),
             held_back: failover_blocker(group, sources.times).map_or_else(String::new, |held| held.to_string()),
             refuses_writes: write_refusals(sources, group, &seen),
+            cannot_fail_over: super::nodes::failover_obstacle(sources, group).unwrap_or_default(),
             warnings: of_primary
                 .into_iter()
                 .chain(warnings(group, electorate, sources.sightings))

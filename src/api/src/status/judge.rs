@@ -193,14 +193,10 @@ fn why_not_replaced(
         }
         Some(held) => held.to_string(),
         None if sources.node.leader.is_none() => "there is no leader".to_owned(),
-        None if group.config.quorum as usize > nodes::voting(sources) => {
-            format!(
-                "its quorum of {} exceeds the number of voting nodes",
-                group.config.quorum
-            )
-        }
-        None if group.outage.is_none() => "the quorum has not been reached yet".to_owned(),
-        None => "a replica is being selected".to_owned(),
+        None => nodes::failover_obstacle(sources, group).unwrap_or_else(|| match group.outage {
+            None => "the quorum has not been reached yet".to_owned(),
+            Some(_) => "a replica is being selected".to_owned(),
+        }),
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::text::{count_are, count_have, count_with_verb, format_duration};
-use cfgserver_model::{CollectMap, DAY_MS, DurationMs, Node, NodeId, NodeRole, NodeWarnings};
+use cfgserver_model::{CollectMap, DAY_MS, DurationMs, Group, Node, NodeId, NodeRole, NodeWarnings};
 
 use super::drains::is_downtime_expected;
 use super::findings::{finding, note};
@@ -61,22 +61,23 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
     finding("node-down", "node", down.iter().map(|node| node.id), text, brief)
 }
 
-/// Returns the number of nodes that can vote a primary down, for comparison with quorums. It omits those whose absence
-/// no other finding reports: nodes that are offline on a drained host, or cannot connect to this leader.
+/// Returns the number of nodes whose votes can reach the leader, for comparison with quorums. Without a leader, nodes
+/// that are down count too, because no quorum would help.
 pub(super) fn voting(sources: &StatusInput<'_>) -> usize {
-    let is_missing = |peer: &&PeerStatus| {
-        let is_away = |node| peer.down && is_drained(sources, node);
-        sources.state.nodes().get(&peer.id).is_some_and(is_away) || (peer.cannot_call && sources.node.leads())
-    };
-    let missing: Vec<NodeId> = sources
-        .node
-        .peers
-        .iter()
-        .filter(is_missing)
-        .map(|peer| peer.id)
-        .collect();
-    let voting = sources.state.electorate().filter(|id| !missing.contains(id));
-    voting.count().max(1)
+    let node = sources.node;
+    let is_missing = |peer: &PeerStatus| (peer.down && node.leader.is_some()) || (peer.cannot_call && node.leads());
+    let votes = |id: &NodeId| !node.peers.iter().any(|peer| peer.id == *id && is_missing(peer));
+    sources.state.electorate().filter(votes).count().max(1)
+}
+
+/// Returns why the nodes could not fail a group over, whatever its instances are like.
+pub(super) fn failover_obstacle(sources: &StatusInput<'_>, group: &Group) -> Option<String> {
+    let (node, quorum) = (sources.node, group.config.quorum);
+    let is_stuck = |peer: &PeerStatus| !peer.down && peer.complaints.stuck_leader;
+    if node.complaints.stuck_leader || node.peers.iter().any(is_stuck) {
+        return Some("the leader is stuck".to_owned());
+    }
+    (quorum as usize > voting(sources)).then(|| format!("its quorum of {quorum} exceeds the number of voting nodes"))
 }
 
 /// Reports the unprotected nodes if others are protected: any client can change the cluster through them.
@@ -91,7 +92,7 @@ pub(super) fn unprotected(sources: &StatusInput<'_>) -> Option<Finding> {
         return None;
     }
     let verb = if open.len() == 1 { "is" } else { "are" };
-    let text = format!("{verb} not protected, unlike the other nodes: give all nodes the same --protected");
+    let text = format!("{verb} not protected, unlike the other nodes: use --protected yes");
     let brief = |number| format!("{} not protected", count_are(number, "node"));
     finding("protection-differs", "node", open.iter(), text, brief)
 }

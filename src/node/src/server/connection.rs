@@ -91,8 +91,6 @@ struct Connection {
     output: Output,
     /// This connection's part of the budget, while its client is restricted.
     share: Option<BudgetShare>,
-    /// Memory that the client's name and subscriptions take.
-    session_bytes: usize,
     subscription: Option<Subscription>,
     /// Whether the connection has been assigned its subscriber thread.
     on_subscriber_thread: bool,
@@ -186,7 +184,6 @@ impl Connection {
             requests: VecDeque::new(),
             output: Output::default(),
             share: None,
-            session_bytes: 0,
             subscription: None,
             on_subscriber_thread: false,
             topics: Topics::default(),
@@ -256,7 +253,6 @@ impl Connection {
         if std::mem::take(&mut self.listing_outdated) {
             self.update_listing();
             self.update_topics();
-            self.session_bytes = self.session.held_bytes();
             if let Some(login) = self.session.login() {
                 self.registration.set_login(login, self.revision);
             }
@@ -553,7 +549,8 @@ impl Connection {
         self.output.shrink(ALLOWANCE / 2);
         let (unsent, shared) = self.output.held();
         let waiting = RequestLimits::cost_of(self.requests.iter().flat_map(|request| &request.0));
-        share.set(self.input.held_bytes() + waiting + unsent + self.session_bytes, shared)
+        let session = self.session.held_bytes(&self.shared.board.state());
+        share.set(self.input.held_bytes() + waiting + unsent + session, shared)
     }
 
     fn close_over_budget(&mut self, stream: &Stream, now: Instant) {

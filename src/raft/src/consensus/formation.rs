@@ -92,13 +92,14 @@ pub(super) enum NodeData {
     Present,
 }
 
-/// Returns why this node must exit, if the refusals of its `peers` show that the fault is its own. A single refusal may
-/// be the fault of that peer, such as a wrong secret, and an exit is final: service managers do not restart after it.
-pub(super) fn fatal_refusal(refusals: &[(String, HandshakeRefusal)], peers: usize, data: NodeData) -> Option<String> {
+/// Returns why this node must exit, if its refusals show that the fault is its own: one of them proves it, or they come
+/// from a majority of `nodes`. Fewer may be the fault of those peers, such as a wrong secret, and an exit is final:
+/// service managers do not restart after it.
+pub(super) fn fatal_refusal(refusals: &[(String, HandshakeRefusal)], nodes: usize, data: NodeData) -> Option<String> {
     let is_proof =
         |refusal: &HandshakeRefusal| refusal.is_removed() || (data == NodeData::Empty && refusal.is_about_data());
     let proof = refusals.iter().find(|(_, refusal)| is_proof(refusal));
-    let (address, refusal) = proof.or(refusals.first().filter(|_| refusals.len() * 2 > peers))?;
+    let (address, refusal) = proof.or(refusals.first().filter(|_| refusals.len() * 2 > nodes))?;
     Some(format!("the node at {address} refused: {refusal}"))
 }
 
@@ -231,7 +232,7 @@ impl ConsensusCore {
                 Err(error) => _ = missing.insert(id, error.to_string()),
             }
         }
-        if let Some(reason) = fatal_refusal(&refusals, founders.len() - 1, NodeData::Empty) {
+        if let Some(reason) = fatal_refusal(&refusals, founders.len(), NodeData::Empty) {
             return Err(BootstrapBlocker::Refused(reason));
         }
         if !missing.is_empty() {

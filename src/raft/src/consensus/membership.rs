@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
-use cfgserver_model::{Node, NodeId, NodeRole, RequestedBy};
+use cfgserver_model::{DurationMs, Node, NodeId, NodeRole, RequestedBy};
 use cfgserver_state::State;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};
@@ -23,6 +23,8 @@ use super::write::write_error;
 use crate::peers::Call;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+/// A node that is silent for this long is not waited for. Installing a snapshot can silence it for seconds.
+const CATCH_UP_SILENCE_MS: DurationMs = 10_000;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for waiting until another membership change has finished.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -124,7 +126,14 @@ impl ConsensusCore {
                 Err(refusal) => return Err(refusal),
             }
         }
-        self.await_caught_up(id, CATCH_UP_TIMEOUT).await?;
+        match self.await_caught_up(id, CATCH_UP_TIMEOUT).await {
+            Err(WriteError::Refused(reason)) => {
+                return Err(refused(format!(
+                    "{reason}, and does not vote: add it again, or run CFG NODE REMOVE {id}"
+                )));
+            }
+            result => result?,
+        }
         let voter = || ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         self.change(|| self.raft.change_membership(voter(), true)).await?;
         info!(target: "cfgserver::raft", node = id, address, "node promoted to voter");
@@ -346,15 +355,16 @@ impl ConsensusCore {
 
     pub(super) async fn await_caught_up(&self, id: NodeId, limit: Duration) -> Result<(), WriteError> {
         let goal = self.metrics().last_log_index;
-        // A former leader replicates nothing. The calling node repeats the request to its successor.
-        let is_over = |metrics: &Metrics| metrics.state != ServerState::Leader || matched(metrics, id) >= goal;
-        if !self.await_metrics(limit, is_over).await {
-            return Err(refused(format!("node {id} has not caught up in time")));
+        let has_caught_up = |metrics: &Metrics| matched(metrics, id) >= goal;
+        let is_dead = || self.contacts.silent_ms(id, self.clock.now()) > Some(CATCH_UP_SILENCE_MS);
+        let is_over = |metrics: &Metrics| metrics.state != ServerState::Leader || has_caught_up(metrics) || is_dead();
+        self.await_metrics(limit, is_over).await;
+        match self.metrics() {
+            // A former leader replicates nothing. The calling node repeats the request to its successor.
+            metrics if metrics.state != ServerState::Leader => Err(WriteError::NoLeader),
+            metrics if has_caught_up(&metrics) => Ok(()),
+            _ => Err(refused(format!("node {id} has not caught up in time"))),
         }
-        if self.metrics().state != ServerState::Leader {
-            return Err(WriteError::NoLeader);
-        }
-        Ok(())
     }
 
     pub(super) async fn await_metrics(&self, limit: Duration, holds: impl Fn(&Metrics) -> bool) -> bool {

@@ -78,7 +78,7 @@ impl ConsensusCore {
             if std::mem::replace(&mut noted, progress) != progress {
                 self.note_members(&metrics);
             }
-            if receiver.changed().await.is_err() {
+            if WatchReceiver::changed(&mut receiver).await.is_err() {
                 return;
             }
         }

@@ -79,11 +79,8 @@ impl ConsensusCore {
 
     /// Returns the best successor among the live voters with enough disk space.
     fn successor_with_room(&self) -> Option<NodeId> {
-        let lately = self.clock.now().minus(PEER_DOWN_MS);
-        let lives = |id| {
-            let contact = self.contacts.peer(id);
-            contact.is_some_and(|contact| contact.last_heard.unwrap_or(contact.known_since) >= lately)
-        };
+        let now = self.clock.now();
+        let lives = |id| self.contacts.silent_ms(id, now).is_some_and(|ms| ms <= PEER_DOWN_MS);
         let mut successors = successors(self.me, &self.metrics()).into_iter();
         successors.find(|id| lives(*id) && !self.contacts.is_low_on_disk(*id))
     }

@@ -31,6 +31,9 @@ use super::types::{Metrics, MetricsReceiver, RaftNode, SnapshotMeta};
 use crate::peers::{Links, LocalPeerIdentity, RoundTrip};
 use crate::storage::Store;
 
+/// After this many pings, a direction between two nodes counts as blocked.
+const PINGS_MAX: u32 = 3;
+
 /// The shared state of a Raft node: the openraft instance, storage, peer links and bookkeeping.
 pub(crate) struct ConsensusCore {
     pub(super) me: NodeId,
@@ -98,6 +101,8 @@ pub(super) struct Contact {
     pub(super) last_heard: Option<Instant>,
     /// How many pings in a row the peer has answered since it last called this node, and when it answered the first.
     one_way: Option<(u32, Instant)>,
+    /// How many pings in a row the peer has not answered.
+    missed: u32,
     /// The peer's last report, with the highest term and index it ever reported.
     acknowledged: Option<PeerSelfReport>,
 }
@@ -108,6 +113,7 @@ impl Contact {
             known_since: now,
             last_heard: None,
             one_way: None,
+            missed: 0,
             acknowledged: None,
         }
     }
@@ -118,15 +124,22 @@ impl Contacts {
         change(lock(&self.peers).entry(id).or_insert_with(|| Contact::new(now)));
     }
 
-    /// Records a request from a peer.
+    /// Records a request from a peer. That is no sign of life while the peer cannot be reached, for example at a new
+    /// address: it gets no log, and its vote cannot be asked for.
     pub(super) fn called_by(&self, id: NodeId, now: Instant) {
-        self.update(id, now, |peer| (peer.last_heard, peer.one_way) = (Some(now), None));
+        self.update(id, now, |peer| {
+            peer.one_way = None;
+            if peer.missed < PINGS_MAX {
+                peer.last_heard = Some(now);
+            }
+        });
     }
 
     /// Records a peer's reply to a ping.
     pub(super) fn answered_by(&self, id: NodeId, now: Instant) {
         self.update(id, now, |peer| {
             let (pings, since) = peer.one_way.unwrap_or((0, now));
+            peer.missed = 0;
             (peer.last_heard, peer.one_way) = (Some(now), Some((pings.saturating_add(1), since)));
         });
     }
@@ -134,14 +147,19 @@ impl Contacts {
     /// Records that a peer has not answered a ping.
     pub(super) fn missed(&self, id: NodeId) {
         if let Some(peer) = lock(&self.peers).get_mut(&id) {
-            peer.one_way = None;
+            (peer.one_way, peer.missed) = (None, peer.missed.saturating_add(1));
         }
+    }
+
+    /// Returns how long a member has given no sign of life.
+    pub(super) fn silent_ms(&self, id: NodeId, now: Instant) -> Option<DurationMs> {
+        let peer = self.peer(id)?;
+        Some(now.since(peer.last_heard.unwrap_or(peer.known_since)))
     }
 
     /// Whether a peer answers this node, but cannot connect to it. Its own pings would arrive once a second. Both the
     /// pings and the time count, because this node pings more often at its start, and not at all while it is paused.
     pub(super) fn cannot_call(&self, id: NodeId, now: Instant) -> bool {
-        const PINGS_MAX: u32 = 3;
         let one_way = self.peer(id).and_then(|peer| peer.one_way);
         one_way.is_some_and(|(pings, since)| pings > PINGS_MAX && now.since(since) > PEER_DOWN_MS)
     }

@@ -260,7 +260,8 @@ async fn look_around(options: &StartOptions, links: &Links, loaded: &StoredState
     };
     let empty = loaded.index() == 0 && options.store.last()?.is_none();
     let founds = matches!(options.bootstrap, RaftBootstrap::Peers(_));
-    let count = others.len();
+    // Among founders, this node's secret is as good as any other.
+    let count = others.len() + usize::from(empty && founds);
     let questions = others.into_iter().map(|(id, address)| async move {
         let answer = probe(links, id, &address).await;
         (id, address, answer)

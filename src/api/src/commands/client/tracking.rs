@@ -37,6 +37,10 @@ struct Modes {
 }
 
 impl Tracking {
+    pub(crate) fn prefixes(&self) -> &BTreeSet<Bytes> {
+        &self.prefixes
+    }
+
     /// Returns the redirect target as CLIENT LIST shows it.
     pub(crate) fn redirection(&self) -> i64 {
         i64::try_from(self.redirect).unwrap_or(i64::MAX)

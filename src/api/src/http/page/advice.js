@@ -47,7 +47,7 @@ const ADVICE = {
   'node-down': ['Start it:', ['status', 'nodes']],
   'node-not-ready': ['Check its log for the reason:', ['status', 'nodes']],
   'leader-stuck': ['Check its disk and network, or restart it:', ['status', 'nodes']],
-  'protection-differs': ['Give all nodes the same --protected:', ['status', 'nodes']],
+  'protection-differs': ['Start it with --protected yes:', ['status', 'nodes']],
   'disk-full': ['Free up disk space:', ['status', 'nodes']],
   stalled: ['Give it more CPU or a faster disk:', ['status', 'nodes']],
   quarantined: why(),

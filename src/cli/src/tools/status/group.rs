@@ -54,6 +54,9 @@ fn headline(status: &GroupStatus) -> String {
         GroupHealth::Ok if !status.refuses_writes.is_empty() => {
             format!("{name} REFUSES WRITES: {}", status.refuses_writes.join("; "))
         }
+        GroupHealth::Ok if !status.cannot_fail_over.is_empty() => {
+            format!("{name} CANNOT FAIL OVER: {}", status.cannot_fail_over)
+        }
         GroupHealth::Ok => format!("{name} {state}"),
         _ => format!("{name} {state}{}: {}", since.unwrap_or_default(), condition.reason),
     }

@@ -80,7 +80,8 @@ pub fn no_such_user(name: &[u8]) -> Reply {
 pub const PROTECTED: &str = "NOAUTH Clients on other machines may only read until they have logged in with a password: \
                              this node runs in protected mode";
 /// Added to the protocol error of a remote client whose request may have been too large for protected mode.
-pub const PROTECTED_LIMITS: &str = "in protected mode, requests above 16 KiB need a login with a password";
+pub const PROTECTED_LIMITS: &str =
+    "in protected mode, a request above 64 KiB or an argument above 16 KiB needs a password";
 /// The clients without a password have used up the memory that they share.
 pub const BUFFERS_FULL: &str =
     "ERR Clients without a password have used up their memory on this node: log in, or try again";
