@@ -15,7 +15,9 @@ async function main() {
   report({ client: "node-redis", version: require("redis/package.json").version });
   const { username, password, ca } = access;
   const sentinelClientOptions = { username, password, socket: ca ? { tls: true, ca } : {} };
-  const sentinel = createSentinel({ name, sentinelRootNodes, replicaPoolSize: 1, sentinelClientOptions });
+  // By default, a client that notices a dead primary before the nodes do reconnects to it forever, also with Sentinel.
+  const nodeClientOptions = { socket: { reconnectStrategy: false } };
+  const sentinel = createSentinel({ name, sentinelRootNodes, replicaPoolSize: 1, sentinelClientOptions, nodeClientOptions });
   sentinel.on("error", (error) => report({ trouble: String(error) }));
   await sentinel.connect();
   look("primary", () => sentinel.use((primary) => primary.info("server")));
