@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tracing::{debug, warn};
 
 use super::codec::{PeerRequestDecoder, put_answer};
-use super::handshake::{self, HELLO, HandshakeError};
+use super::handshake::{self, HELLO, HandshakeError, HandshakeRefusal};
 use super::{Call, LocalPeerIdentity};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -145,20 +145,26 @@ impl InboundPeerConnection {
             id: greeted.from,
             in_cluster: greeted.in_cluster,
         };
-        pump(&mut stream, self.input, self.service.as_ref(), caller).await
+        pump(&mut stream, self.input, &self.local, self.service.as_ref(), caller).await
     }
 }
 
 type InFlightPeerRequests = FuturesUnordered<Pin<Box<dyn Future<Output = (u64, Result<Vec<u8>, String>)> + Send>>>;
 
-async fn pump(stream: &mut Stream, mut input: BytesMut, service: &dyn PeerService, caller: Caller) -> io::Result<()> {
+async fn pump(
+    stream: &mut Stream,
+    mut input: BytesMut,
+    local: &LocalPeerIdentity,
+    service: &dyn PeerService,
+    caller: Caller,
+) -> io::Result<()> {
     let (mut reader, mut writer) = stream.split();
     let mut working = InFlightPeerRequests::new();
     let (mut requests, mut out) = (PeerRequestDecoder::authenticated(), BytesMut::new());
     loop {
         let room = working.len() < WINDOW && out.len() < OUT_BYTES_MAX;
         if room && let Some(request) = requests.decode(&mut input)? {
-            begin(service, caller, request, &mut working, &mut out).await?;
+            begin(local, service, caller, request, &mut working, &mut out).await?;
             continue;
         }
         tokio::select! {
@@ -176,6 +182,7 @@ async fn pump(stream: &mut Stream, mut input: BytesMut, service: &dyn PeerServic
 
 /// Starts a request and polls it once, so that requests begin in their order.
 async fn begin(
+    local: &LocalPeerIdentity,
     service: &dyn PeerService,
     caller: Caller,
     request: Vec<Bytes>,
@@ -194,6 +201,13 @@ async fn begin(
         put_answer(number, Err("ERR unknown peer request".to_owned()), out);
         return Ok(());
     };
+    // A node that missed its removal learns of it in the next handshake. Its other connections stay, because they can carry
+    // the reply to the removal itself.
+    if call == Call::Ping && local.is_removed(caller.id) {
+        return Err(io::Error::other(
+            HandshakeRefusal::Removed { id: caller.id }.to_string(),
+        ));
+    }
     let mut answer = service.call(caller, call, body);
     // Without tokio's cooperative budget: a request that is not polled here could be overtaken by the next one.
     let first = std::future::poll_fn(|context| Poll::Ready(answer.as_mut().poll(context)));
@@ -208,39 +222,72 @@ async fn begin(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use cfgserver_io::net;
+    use cfgserver_model::resp::encode_request;
 
+    use super::super::codec::PeerReplyDecoder;
     use super::*;
 
-    struct NeverReplies;
+    struct RepliesAtOnce;
 
-    impl PeerService for NeverReplies {
+    impl PeerService for RepliesAtOnce {
         fn call(&self, _: Caller, _: Call, _: Bytes) -> PeerReplyFuture {
-            Box::pin(std::future::pending())
+            Box::pin(std::future::ready(Ok(Vec::new())))
         }
     }
 
-    #[tokio::test]
-    async fn dropping_the_future_closes_the_connection() {
-        let node = |id: u64| LocalPeerIdentity::new(id, format!("incarnation of {id}"), None, None);
+    fn node(id: NodeId) -> Arc<LocalPeerIdentity> {
+        Arc::new(LocalPeerIdentity::new(id, format!("incarnation of {id}"), None, None))
+    }
+
+    /// Has `callee` serve a connection of node 1, until `act` has finished with it.
+    async fn with_connection<T>(callee: &Arc<LocalPeerIdentity>, act: impl AsyncFnOnce(Stream) -> T) -> T {
         let runtime = runtime::Handle::current();
-        let acceptor = Acceptor::new(Arc::new(node(2)), Arc::new(NeverReplies), runtime, Tasks::default());
+        let acceptor = Acceptor::new(callee.clone(), Arc::new(RepliesAtOnce), runtime, Tasks::default());
         let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let served = async {
             let (mut stream, mut input) = (listener.accept().await.unwrap().0, BytesMut::new());
             let first = handshake::read_request(&mut stream, &mut input).await.unwrap();
             acceptor.serve(stream, input, Request(first)).await;
+            std::future::pending().await
         };
-        let greeted = async {
+        let acted = async {
             let mut stream = net::connect(&address, HANDSHAKE_TIMEOUT).await.unwrap();
-            handshake::call(&mut stream, &node(1), Some(2)).await.unwrap();
-            stream
+            handshake::call(&mut stream, &node(1), Some(callee.id)).await.unwrap();
+            act(stream).await
         };
-        let mut stream = tokio::select! {
-            () = served => unreachable!("the connection was closed before the handshake ended"),
-            stream = greeted => stream,
-        };
+        tokio::select! {
+            result = served => result,
+            result = acted => result,
+        }
+    }
+
+    async fn is_answered(stream: &mut Stream, call: Call) -> bool {
+        let mut out = BytesMut::new();
+        encode_request(&[call.name().as_bytes(), b"1", b""], &mut out);
+        stream.write_all(&out).await.unwrap();
+        let mut replies = PeerReplyDecoder::authenticated();
+        handshake::read_answer(stream, &mut BytesMut::new(), &mut replies)
+            .await
+            .is_ok()
+    }
+
+    #[tokio::test]
+    async fn dropping_the_future_closes_the_connection() {
+        let mut stream = with_connection(&node(2), async |stream| stream).await;
         let end = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await;
         assert!(end.is_ok_and(|read| read.is_err()), "the connection is still open");
+    }
+
+    #[tokio::test]
+    async fn a_ping_from_a_node_that_was_removed_since_its_handshake_ends_the_connection() {
+        let callee = node(2);
+        with_connection(&callee, async |mut stream| {
+            assert!(is_answered(&mut stream, Call::Ping).await);
+            callee.set_nodes([].into(), [1].into());
+            assert!(is_answered(&mut stream, Call::Write).await);
+            assert!(!is_answered(&mut stream, Call::Ping).await);
+        })
+        .await;
     }
 }
