@@ -15,7 +15,8 @@ HEALTHY_SECONDS = 60
 # Both systems request INFO every ten seconds. After this time they know the present offsets of their replicas.
 SETTLE_SECONDS = 10
 PAUSE_SECONDS = 0.99 * DOWN_AFTER_MS / 1000
-PAUSES = 10
+PAUSES = 20
+PAUSED_AT_ONCE = 50
 ACTIONS = ["kill", "hang", "planned"]
 
 
@@ -35,24 +36,35 @@ def measure(planes, given, results):
 
 
 def pauses(planes, given, results):
-    """Hangs all primaries at once, several times, for a little less than down-after."""
+    """Hangs the primaries for a little less than down-after, in turns. A simulated fleet needs hundreds of milliseconds to answer
+    for a thousand at once, which would make the pause longer than down-after."""
     for groups in given.storm_groups:
         for plane in planes:
             with Scene(plane, groups, DOWN_AFTER_MS, given.start_limit_s) as scene:
                 time.sleep(given.scaled(SETTLE_SECONDS))
-                longest_ms = max(pause(scene) for _ in range(given.scaled(PAUSES)))
+                longest_ms = max(pause(scene, turn) for turn in range(given.scaled(PAUSES)))
                 entries = map(fields, call(scene.plane.ports[0], "SENTINEL", "MASTERS", timeout=30))
                 replaced = sum(entry["config-epoch"] != "0" for entry in entries)
                 keep(results, scene, "pauses", {"longest ms": longest_ms, "groups failed over": replaced})
 
 
-def pause(scene):
-    """Returns an upper bound of the pause in milliseconds, after a failover would have had time to happen."""
+def pause(scene, turn):
+    """Returns the longest wait for a reply in milliseconds, after a failover would have had time to happen."""
+    first = turn * PAUSED_AT_ONCE % scene.groups
+    numbers = range(first, min(first + PAUSED_AT_ONCE, scene.groups))
+    chosen = f"{numbers[0]}-{numbers[-1]}"
+    witnesses = [Connection(scene.fleet.port, host=scene.fleet.address(number)) for number in numbers]
     started = time.monotonic()
-    scene.fleet.command("HANG", "PRIMARIES")
+    scene.fleet.command("HANG", "PRIMARIES", chosen)
+    for witness in witnesses:
+        witness.send("PING")
     time.sleep(max(0, started + PAUSE_SECONDS - time.monotonic()))
-    scene.fleet.command("REVIVE", "PRIMARIES")
+    scene.fleet.command("REVIVE", "PRIMARIES", chosen)
+    for witness in witnesses:
+        witness.receive()
     paused_ms = round((time.monotonic() - started) * 1000, 1)
+    for witness in witnesses:
+        witness.close()
     time.sleep(1 + random.random())
     return paused_ms
 
