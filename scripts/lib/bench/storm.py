@@ -36,24 +36,35 @@ def measure(planes, given, results):
 
 
 def pauses(planes, given, results):
-    """Hangs the primaries for a little less than down-after, in turns. A simulated fleet needs hundreds of milliseconds to answer
-    for a thousand at once, which would make the pause longer than down-after."""
+    """Hangs the primaries for a little less than down-after: in turns, and then all at once.
+
+    The latter is an expected failure on two cores. A simulated fleet needs hundreds of milliseconds to answer for a thousand
+    primaries, so that "longest ms" exceeds down-after, and some groups fail over."""
     for groups in given.storm_groups:
+        firsts = [turn * PAUSED_AT_ONCE % groups for turn in range(given.scaled(PAUSES))]
+        series = {"in turns": [range(first, min(first + PAUSED_AT_ONCE, groups)) for first in firsts]}
+        if groups > PAUSED_AT_ONCE:
+            series["all at once (expected to fail if longer than down-after)"] = [range(groups)] * given.scaled(PAUSES // 2)
         for plane in planes:
             with Scene(plane, groups, DOWN_AFTER_MS, given.start_limit_s) as scene:
                 time.sleep(given.scaled(SETTLE_SECONDS))
-                longest_ms = max(pause(scene, turn) for turn in range(given.scaled(PAUSES)))
-                entries = map(fields, call(scene.plane.ports[0], "SENTINEL", "MASTERS", timeout=30))
-                replaced = sum(entry["config-epoch"] != "0" for entry in entries)
-                keep(results, scene, "pauses", {"longest ms": longest_ms, "groups failed over": replaced})
+                for name, turns in series.items():
+                    before = replaced(scene)
+                    longest_ms = max(pause(scene, numbers) for numbers in turns)
+                    keep(results, scene, name, {"longest ms": longest_ms, "groups failed over": replaced(scene) - before})
 
 
-def pause(scene, turn):
+def replaced(scene):
+    """Counts the groups that have failed over."""
+    entries = map(fields, call(scene.plane.ports[0], "SENTINEL", "MASTERS", timeout=30))
+    return sum(entry["config-epoch"] != "0" for entry in entries)
+
+
+def pause(scene, numbers):
     """Returns the longest wait for a reply in milliseconds, after a failover would have had time to happen."""
-    first = turn * PAUSED_AT_ONCE % scene.groups
-    numbers = range(first, min(first + PAUSED_AT_ONCE, scene.groups))
     chosen = f"{numbers[0]}-{numbers[-1]}"
-    witnesses = [Connection(scene.fleet.port, host=scene.fleet.address(number)) for number in numbers]
+    sample = numbers[::max(1, len(numbers) // PAUSED_AT_ONCE)]
+    witnesses = [Connection(scene.fleet.port, host=scene.fleet.address(number)) for number in sample]
     started = time.monotonic()
     scene.fleet.command("HANG", "PRIMARIES", chosen)
     for witness in witnesses:
