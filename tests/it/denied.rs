@@ -110,6 +110,7 @@ fn changes(effect: &Effect) -> bool {
         Effect::Reply(_) | Effect::Random(_) | Effect::Close(_) | Effect::Drop => false,
         Effect::Deferred(_) | Effect::Document { .. } => false,
         Effect::Write { write, .. } => match write {
+            Write::Start { .. } => true,
             Write::Explain { .. } | Write::RedisSettings(_) => false,
             Write::Fleet(request) => request.apply,
             Write::Proxies(request) => !matches!(**request, ProxyRequest::List { .. }),

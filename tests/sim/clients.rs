@@ -1,6 +1,7 @@
 //! Clients of the nodes: subscribers, lookers and operators, each over a real session and real requests.
 
 mod operators;
+mod parents;
 mod planned_work;
 mod proxies;
 mod view;
@@ -16,6 +17,7 @@ use cfgserver_linearizability::{Group, Histories, Ticket};
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_model::{Address, GroupName, Instant, NodeId};
 use cfgserver_state::sentinel::{RenderedEvent, render_event};
+pub(crate) use parents::Parent;
 pub(crate) use proxies::{Proxy, Step};
 use view::with_view;
 
@@ -31,6 +33,8 @@ const RETRY_MS: u64 = 10;
 
 #[derive(Default)]
 pub(crate) struct Clients {
+    /// The requests of `cfgserver run` that await a reply.
+    pub(crate) parents: BTreeMap<u64, Parent>,
     pub(crate) subscribers: Vec<Subscriber>,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) ring_proxies: Vec<RingProxy>,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use cfgserver_failover::detection::{PingReply, VoteAck, VoteReport};
+use cfgserver_failover::probing::ProbeRequest;
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
+use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId, Term};
 use cfgserver_state::proxies::{ObservedProxy, ProxyUpdate};
 
@@ -242,6 +244,7 @@ pub(crate) enum Event {
     NodeStarts {
         node: NodeId,
     },
+    ParentAsks(crate::clients::Parent),
     Quiet,
     Look,
 }
@@ -251,8 +254,8 @@ pub(crate) enum Event {
 pub(crate) enum ProbeAnswer {
     Ping(PingReply),
     Info(Arc<InstanceInfo>),
-    /// The value of the setting `save`.
-    SavePoints(&'static str),
+    /// The reply to `CONFIG GET`.
+    Setting(ProbeRequest, Reply),
 }
 
 impl Event {

@@ -133,6 +133,12 @@ pub(crate) enum Fact {
         /// For how long since then the node itself stood still.
         stalled_ms: u64,
     },
+    /// `cfgserver run` starts its instance as a primary.
+    StartedAsPrimary {
+        server: Index,
+        /// When it began to ask.
+        asked_at: u64,
+    },
     Overwritten(Overwritten),
     /// A keeper, or a replica behind one, goes on in a stream.
     Continued(Continued),

@@ -33,17 +33,18 @@ mod chosen;
 mod coordinated;
 mod discarded;
 mod drained;
+mod exemptions;
 mod fence;
 mod fenced;
 mod foreign;
 mod hand_over;
 mod history;
+mod identity;
 mod kept;
 mod keys;
 mod last_copy;
 mod lease;
 mod left;
-mod limits;
 mod maintenance;
 mod members;
 mod most_history;
@@ -61,14 +62,15 @@ mod replaced;
 mod same_state;
 mod scene;
 mod split;
+mod started;
 mod synced;
 mod topology;
 mod trusted;
 mod well;
 mod window;
 
-use scene::nodes;
-pub(crate) use scene::{Listener, NodeScene, ProxyScene, Scene};
+pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene};
+use scene::{leader, nodes};
 pub(crate) use well::lawful_wait_ms;
 
 use crate::fact::Fact;
@@ -135,6 +137,7 @@ impl Invariants {
                 Box::<history::Recorded>::default(),
                 Box::<split::Split>::default(),
                 Box::<prefix::Prefix>::default(),
+                Box::<well::Well>::default(),
             ],
         }
     }
@@ -150,6 +153,8 @@ impl Invariants {
                 Box::<synced::Synced>::default(),
                 Box::<kept::Kept>::default(),
                 Box::<paused::Paused>::default(),
+                Box::<started::Started>::default(),
+                Box::<well::Well>::default(),
             ],
         }
     }
@@ -175,7 +180,6 @@ impl Invariants {
     }
 
     pub(crate) fn all_is_well(&self, scene: &dyn Scene) -> Result<(), String> {
-        self.rules.iter().try_for_each(|rule| rule.well(scene))?;
-        well::all_is_well(scene)
+        self.rules.iter().try_for_each(|rule| rule.well(scene))
     }
 }

@@ -22,7 +22,7 @@ use cfgserver_model::Address;
 pub(crate) use keeping::{Continued, Keeping};
 pub(crate) use ledger::Span;
 pub(crate) use lineages::Lineages;
-pub(crate) use server::{Conn, Owner, Replica, Server};
+pub(crate) use server::{Conn, Files, Owner, Replica, Server};
 pub(crate) use workload::{Keys, Workload};
 
 /// Place of an instance in the fleet.
@@ -95,8 +95,6 @@ pub(crate) struct Overwritten {
     pub(crate) source_has_keys: bool,
     /// The acknowledged writes that no other instance has.
     pub(crate) last_copies: Option<Span>,
-    /// Its INFO showed how much of which replication stream it had.
-    pub(crate) showed_position: bool,
     /// It copies because an order of cfgserver said so.
     pub(crate) ordered: bool,
 }

@@ -104,6 +104,11 @@ impl Settings {
         self.sync_ms == 3_000 && self.load_ms <= 500 && pauses_writes
     }
 
+    /// In some worlds instances run under `cfgserver run`.
+    pub(crate) fn is_supervised(&self) -> bool {
+        self.workloads.is_some() && self.lag_ms == 5
+    }
+
     /// How long a copy takes. A split needs several, while things go wrong.
     pub(crate) fn copy_ms(&self) -> u64 {
         if self.splits_group() { 200 } else { self.sync_ms }

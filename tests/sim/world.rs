@@ -140,6 +140,7 @@ impl Simulation {
             } => self.proxy_step(proxy, connection, *step),
             Event::OperatorTurn { operator } => self.operator_turn(operator),
             Event::AgentTurn { proxy } => self.agent_turn(proxy),
+            Event::ParentAsks(parent) => self.parent_asks(parent),
             Event::KeyTurn => self.key_turn(),
             Event::KeeperTurn { who, group } => self.keeper_turn(who, group),
             Event::Sent(sent) => self.sent(sent),

@@ -55,6 +55,7 @@ mod sentinel_write;
 mod session;
 mod settings;
 mod spec;
+mod start;
 mod status;
 mod table;
 mod topology;

@@ -6,6 +6,7 @@
 //! now                                                           /
 //!
 //! always, first      host_names   resolve host names; move members whose names resolve elsewhere
+//!                    loss_reports report writes that a resync is about to overwrite
 //! no failover open   no_failover  outage? -> select -> commit 1; record members; repair; adopt
 //! stage Promote      promote      fence, offsets, order, proof -> commit 2; or abort
 //! stage Undo         undo         a coordinated failover failed: restore the old primary -> abort
@@ -31,6 +32,7 @@ mod input;
 mod keepers;
 mod later_history;
 mod leader_handover;
+mod loss_reports;
 mod maintenance;
 mod manual_failover;
 mod order;
@@ -43,6 +45,7 @@ pub mod safety;
 mod same_process;
 mod sources;
 pub mod stages;
+mod start;
 mod state;
 
 pub use blockers::{FailoverBlocker, failover_blocker};
@@ -55,9 +58,8 @@ pub use candidates::release::{needs_upgrade, rdb_incompatibility, stranded_repli
 pub use candidates::selection::{Selection, SelectionPurpose, has_candidate, promotion_blocker, select};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{FailoverStage, Instant};
-pub use data::estimate::restarted_with_less;
 pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys, missing_keys_by_history};
-pub use diverged_writes::{DivergedWrites, ReplicaSurplus, diverged_writes, effective_fork, surplus_of_replica};
+pub use diverged_writes::{DivergedWrites, diverged_writes, effective_fork, is_passed_on, surplus_report};
 pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;
 pub use host_names::{AddressHolder, ResolvedHost};
@@ -70,12 +72,14 @@ pub use safety::brake::braked_until;
 pub use safety::order_guard::{OrderCheckInput, is_order_still_valid};
 pub use safety::remote_promotion::is_promoted_in_remote_region;
 pub use safety::sync_source::has_the_only_keys;
+pub use start::{StartStep, plan_start};
 pub use state::{OrderFailure, OrderLinkError, PlannerState};
 
 /// Plans the next actions for one group.
 pub fn plan(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> FailoverPlan {
     let mut builder = PlanBuilder::new(input, memory, now);
     host_names::plan(&mut builder);
+    loss_reports::plan(&mut builder);
     if builder.has_proposal() {
         return builder.finish();
     }

@@ -6,6 +6,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use cfgserver_model::StartReport;
 use cfgserver_model::access::Users;
 use cfgserver_model::release::Release;
 use cfgserver_model::{
@@ -71,6 +72,12 @@ pub enum Write {
     Planned(Box<PlannedRequest>),
     /// `CFG ROLLOUT` and `CFG CONFIG`. Read-only; the leader queries the instances.
     RedisSettings(SettingsQuery),
+    /// `CFG START`: an instance asks for its role. The reply is a [`StartRole`](cfgserver_model::StartRole) as JSON, or the result of
+    /// opening a failover.
+    Start {
+        name: GroupName,
+        report: Box<StartReport>,
+    },
 }
 
 /// The client on whose behalf a write is carried out. The default is the node itself.

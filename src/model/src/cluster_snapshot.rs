@@ -67,7 +67,7 @@ pub struct ObservedClusterNode {
     pub is_suspected: bool,
     /// The node's recent offsets and key counts.
     pub history: Arc<StreamHistory>,
-    /// Set if the node restarted as a primary with fewer keys.
+    /// Set if the node restarted as an empty primary.
     pub restart_loss: Option<RestartLoss>,
 }
 

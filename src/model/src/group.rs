@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Address, AnnounceMode, DesiredPrimary, DurationMs, Endpoint, Epoch, GroupConfig, GroupId, GroupMembers, GroupName,
-    GroupOverrides, HostName, InstanceInfo, Lineage, LostWrites, NamedReplica, Quarantine, ReadOverride, ReplicaLine,
-    RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey,
+    GroupOverrides, HostName, InstanceFiles, InstanceInfo, Lineage, LostWrites, NamedReplica, Quarantine, ReadOverride,
+    ReplicaLine, RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey,
 };
 
 /// The replicated state of one monitored primary and its replicas (a Sentinel "master").
@@ -155,6 +155,9 @@ pub struct Member {
     /// exits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ephemeral: bool,
+    /// The paths of the last process that was known to be the group's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<Arc<InstanceFiles>>,
 }
 
 /// Why a replica's data is older than its group's.

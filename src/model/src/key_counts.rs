@@ -32,18 +32,12 @@ impl KeyCount {
     /// Takes a sample from an INFO reply. Returns `None` while the dataset is incomplete or has no
     /// replication offset.
     pub fn of(info: &InstanceInfo) -> Option<Self> {
-        (!info.is_syncing_or_loading() && info.offset() > InstanceInfo::NO_OFFSET)
-            .then(|| Self::from_info_unchecked(info))
-    }
-
-    /// Takes a sample from an INFO reply without checking that it is comparable.
-    pub fn from_info_unchecked(info: &InstanceInfo) -> Self {
-        Self {
+        (!info.is_syncing_or_loading() && info.offset() > InstanceInfo::NO_OFFSET).then(|| Self {
             offset: info.offset(),
             keys: info.keys,
             volatile_keys: info.volatile_keys,
             evicted_keys: info.evicted_keys,
-        }
+        })
     }
 }
 
@@ -81,11 +75,6 @@ impl KeyCounts {
         self.places.push(count);
         self.noted_at = now;
         former
-    }
-
-    /// The counts, the oldest first.
-    pub fn all(&self) -> &[KeyCount] {
-        &self.places
     }
 
     /// Returns the samples for `replid`, oldest first; empty if it is not the current replication

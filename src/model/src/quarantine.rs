@@ -21,8 +21,11 @@ pub struct Quarantine {
 pub enum QuarantineKind {
     /// The instance is a node of a Redis Cluster.
     ClusterNode,
-    /// The instance has keys that were never the group's. A restart or a save hides the evidence, so this reason persists.
+    /// The instance has keys that were never the group's. A restart or a save hides the evidence, so this reason persists until the
+    /// instance follows the group or is empty.
     ForeignKeys,
+    /// The instance had keys, and the files of no member. This reason persists while the instance is empty, as a queue is now and then.
+    ForeignFiles,
     /// A reason that is derived again from each INFO.
     Other,
 }
@@ -32,6 +35,8 @@ impl Quarantine {
     pub const FOREIGN_KEYS: &str = "has keys that this group never had";
     /// The same, if the owner of the keys is known. They stay foreign after that group is removed.
     pub const DATA_OF_GROUP: &str = "its data belongs to group";
+    /// The start of a message of [`QuarantineKind::ForeignFiles`]. Part of the storage format.
+    pub const FOREIGN_FILES: &str = "has keys, and neither the configuration file nor the folder of any member";
 }
 
 /// Decodes a message, stored or new.
@@ -39,6 +44,8 @@ impl From<Arc<str>> for Quarantine {
     fn from(message: Arc<str>) -> Self {
         let kind = if message.starts_with(Self::FOREIGN_KEYS) || message.starts_with(Self::DATA_OF_GROUP) {
             QuarantineKind::ForeignKeys
+        } else if message.starts_with(Self::FOREIGN_FILES) {
+            QuarantineKind::ForeignFiles
         } else if message.ends_with(RedisCluster::NO_GROUP) {
             QuarantineKind::ClusterNode
         } else {

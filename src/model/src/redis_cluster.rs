@@ -224,11 +224,11 @@ pub struct ClusterWork {
     pub contested_epochs: BTreeMap<ShardNumber, u64>,
 }
 
-/// A primary restarted with fewer keys, before Redis could elect a replica.
+/// A primary restarted empty, before Redis could elect a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardLoss {
     pub address: Address,
-    /// The process that started with fewer keys.
+    /// The process that started empty.
     pub run_id: RunId,
     pub keys_before: u64,
     pub keys_after: u64,

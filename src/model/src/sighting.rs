@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AofState, CachedInfo, DurationMs, Epoch, GroupId, HostName, Instant, Lineage, LoadedKeys, RunId,
-    ServerRelease, StreamHistory, WriteRefusal,
+    Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant, Lineage,
+    LoadedKeys, RunId, ServerRelease, StreamHistory, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -66,6 +66,8 @@ pub struct NamedReplica {
 pub struct InstanceInfo {
     /// `run_id`.
     pub run_id: RunId,
+    /// `config_file`; `None` if the process was started without one.
+    pub config_file: Option<Arc<str>>,
     /// `redis_version` or `valkey_version`.
     pub release: ServerRelease,
     /// `role`.
@@ -94,6 +96,8 @@ pub struct InstanceInfo {
     /// `master_link_down_since_seconds` in milliseconds; 0 while the link is up. `None` if the process was never
     /// connected: servers then report -1, and before Redis 6.2.2 the time since 1970.
     pub primary_link_down_ms: Option<DurationMs>,
+    /// `master_last_io_seconds_ago` in milliseconds; 0 while the link is down.
+    pub primary_silent_ms: DurationMs,
     /// `master_sync_in_progress:1`.
     pub sync_in_progress: bool,
     /// Progress of the running full resync.
@@ -112,6 +116,8 @@ pub struct InstanceInfo {
     pub volatile_keys: u64,
     /// Number of keys in the dataset that the instance last loaded.
     pub loaded: LoadedKeys,
+    /// `rdb_changes_since_last_save`; 0 if absent.
+    pub unsaved_changes: u64,
     /// `aof_enabled` and `aof_base_size`.
     pub aof: AofState,
     /// `evicted_keys`.
@@ -273,9 +279,10 @@ pub struct Sighting {
     pub refused: bool,
     /// `CONFIG GET save` is not empty; `None` if the instance has not answered that.
     pub has_save_points: Option<bool>,
-    /// When a process at this address last replied as a replica in sync. Retained after that
-    /// process exits.
-    pub in_sync_at: Option<Instant>,
+    /// The reply of the current process to `CONFIG GET dir`.
+    pub dir: DataDir,
+    /// Until when the instance had the latest writes, and since when it is available.
+    pub continuity: Continuity,
     /// The probe's connection.
     pub link: LinkState,
     /// Requests without a reply on the probe's connection.

@@ -76,11 +76,6 @@ impl StreamHistory {
         }
     }
 
-    /// All key counts that are kept.
-    pub fn all_key_counts(&self) -> impl Iterator<Item = &KeyCount> {
-        self.former_counts.all().iter().chain(self.counts.all())
-    }
-
     /// Returns when the instance was last observed as the primary of `replid`, if that stream ended
     /// with a restart.
     pub fn ended_at(&self, replid: &str) -> Option<Instant> {

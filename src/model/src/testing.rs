@@ -41,6 +41,7 @@ pub fn member(run_id: &str) -> Member {
         old: None,
         promoted: false,
         ephemeral: false,
+        files: None,
     }
 }
 
@@ -132,6 +133,9 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         replicas: Vec::new(),
         named_replicas: Vec::new(),
         unresponsive_replicas: Vec::new(),
+        config_file: None,
+        primary_silent_ms: 0,
+        unsaved_changes: 0,
         requests: RequestCounts::default(),
     }
 }

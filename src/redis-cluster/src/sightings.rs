@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_failover::planner::restarted_with_less;
 use cfgserver_model::{
     Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, CollectMap, DurationMs, InstanceInfo, Instant,
     RedisCluster, RedisClusterName, RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
@@ -74,8 +73,9 @@ impl LastAnswers {
         if info.role == Role::Replica {
             self.restart_loss = None;
         } else if info.run_id != before.run_id && !info.loading {
-            let lately = Vec::from_iter(self.history.all_key_counts().copied());
-            let has_lost = before.role == Role::Primary && restarted_with_less(info, before, &lately);
+            let loaded_nothing = info.loaded_nothing() && info.fork_position().is_none();
+            let is_emptied = loaded_nothing && before.keys > 0 || info.is_blank() && before.has_lasting_keys();
+            let has_lost = before.role == Role::Primary && is_emptied;
             self.restart_loss = has_lost.then(|| RestartLoss {
                 run_id: info.run_id.clone(),
                 keys_before: before.keys,

@@ -93,7 +93,10 @@ impl Entry {
 /// | 6 | the fields and rules of [`CLUSTER_REPAIRS_LEVEL`](crate::CLUSTER_REPAIRS_LEVEL) |
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](cfgserver_model::Switch::to_run_id), [`LostWrites::run_id`](cfgserver_model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
 /// | 7 | [`StateHeader::protected`](crate::StateHeader::protected) |
-pub const LEVEL: u32 = 7;
+/// | 8 | [`Member::files`] |
+pub const LEVEL: u32 = 8;
+/// Feature level from which nodes record the files of members, and the leader tells `cfgserver run` in which role to start.
+pub const FILES_LEVEL: u32 = 8;
 /// Feature level from which every node keeps the record that its cluster is protected.
 pub const PROTECTION_LEVEL: u32 = 7;
 /// Feature level from which nodes record which members have no persistence, and the run id that a

@@ -13,7 +13,8 @@ use crate::failover::switch;
 use crate::inherit::INHERITANCE_LEVEL;
 use crate::relocate::release_quarantined;
 use crate::{
-    AppliedGroup, CommandOutcome, EVIDENCE_LEVEL, NewGroup, OwnSettingsChange, Rejection, ReplicatedMember, ResetGroup,
+    AppliedGroup, CommandOutcome, EVIDENCE_LEVEL, FILES_LEVEL, NewGroup, OwnSettingsChange, Rejection,
+    ReplicatedMember, ResetGroup,
 };
 
 /// Feature level from which every node stores [`Member::old`].
@@ -398,6 +399,7 @@ pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &B
             reads: known.and_then(|known| known.reads.clone()),
             old: info.old.filter(|_| change.level() >= STALE_DATA_LEVEL),
             ephemeral: info.ephemeral && change.level() >= EVIDENCE_LEVEL,
+            files: info.files.clone().filter(|_| change.level() >= FILES_LEVEL),
             ..info.clone()
         };
         group.members.insert(*address, learnt);
@@ -417,7 +419,7 @@ pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &B
 fn without_settings(members: &GroupMembers) -> GroupMembers {
     let mut members = members.clone();
     for member in members.values_mut() {
-        (member.priority, member.ephemeral) = (None, false);
+        (member.priority, member.ephemeral, member.files) = (None, false, None);
     }
     members
 }

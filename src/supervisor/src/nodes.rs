@@ -4,17 +4,18 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use cfgserver_client::ask::{NodeClient, NodeResult, request};
+use cfgserver_client::ask::{NodeClient, NodeResult, parse_document, request};
 use cfgserver_client::login::error_text;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::Info;
-use cfgserver_model::HostPort;
 use cfgserver_model::resp::Reply;
+use cfgserver_model::{HostPort, StartReport, StartRole};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tokio::sync::Notify;
+use tracing::warn;
 
 use crate::group::Group;
-use crate::{RunConfig, sleep_ms};
+use crate::{LOG, RunConfig, sleep_ms};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than a node waits for the leader.
@@ -34,6 +35,8 @@ pub(crate) struct Nodes<'a> {
     unreachable: Option<HostPort>,
     /// The number of nodes in the cluster, as last reported.
     count: u64,
+    /// Whether the nodes have denied `CFG START`.
+    was_denied: bool,
 }
 
 impl<'a> Nodes<'a> {
@@ -45,6 +48,7 @@ impl<'a> Nodes<'a> {
             redirect: None,
             unreachable: None,
             count: 1,
+            was_denied: false,
         }
     }
 
@@ -141,6 +145,22 @@ impl<'a> Nodes<'a> {
 
     async fn require(&mut self, words: &[&str]) -> anyhow::Result<()> {
         self.change(words).await?.map(drop).map_err(|refusal| anyhow!(refusal))
+    }
+
+    /// Asks the leader for the instance's role; `None` if the nodes do not know that command, or do not permit it.
+    pub(crate) async fn start_role(&mut self, report: &StartReport) -> anyhow::Result<Option<StartRole>> {
+        let (config, report) = (self.config, serde_json::to_string(report)?);
+        match parse_document(self.change(&["CFG", "START", config.group.as_str(), &report]).await?)? {
+            Ok(role) => Ok(Some(role)),
+            Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::UnknownSubcommand => Ok(None),
+            Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::NotPermitted => {
+                if !std::mem::replace(&mut self.was_denied, true) {
+                    warn!(target: LOG, "finding the role without the leader's failover policy: grant +cfg|start to this user");
+                }
+                Ok(None)
+            }
+            Err(refusal) => bail!("the leader cannot tell this instance's role: {refusal}"),
+        }
     }
 
     /// Requests a failover, and returns the node's reply.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use cfgserver_io::secret::Secret;
+use cfgserver_model::DurationMs;
 use cfgserver_model::resp::split_line;
 
 /// Stops a file that includes itself.
@@ -131,16 +132,34 @@ impl RedisCommand {
         self.is_on("appendonly") || !matches!(self.get("save"), Some("" | "\"\""))
     }
 
-    /// Whether Redis will load data that it saved.
-    pub(crate) fn has_saved_data(&self) -> bool {
+    /// Returns the age of the newest file that Redis will load; `None` if it will start empty.
+    pub(crate) fn saved_ms(&self) -> Option<DurationMs> {
         let path =
             |name, default| PathBuf::from(self.get("dir").unwrap_or(".")).join(self.get(name).unwrap_or(default));
-        match self.is_on("appendonly") {
-            true => {
-                path("appenddirname", "appendonlydir").exists() || path("appendfilename", "appendonly.aof").exists()
-            }
-            false => self.is_persistent() && path("dbfilename", "dump.rdb").exists(),
-        }
+        let files: Vec<PathBuf> = if self.is_on("appendonly") {
+            let parts = fs::read_dir(path("appenddirname", "appendonlydir"))
+                .into_iter()
+                .flatten()
+                .flatten();
+            parts
+                .map(|part| part.path())
+                .chain([path("appendfilename", "appendonly.aof")])
+                .collect()
+        } else {
+            self.is_persistent()
+                .then(|| path("dbfilename", "dump.rdb"))
+                .into_iter()
+                .collect()
+        };
+        // A file from the future, as on a volume with another clock, counts as new.
+        let age = |file: fs::Metadata| {
+            file.modified()
+                .ok()
+                .and_then(|at| at.elapsed().ok())
+                .unwrap_or_default()
+        };
+        let newest = files.iter().filter_map(|file| fs::metadata(file).ok()).map(age).min()?;
+        Some(DurationMs::try_from(newest.as_millis()).unwrap_or(DurationMs::MAX))
     }
 }
 
@@ -216,7 +235,8 @@ mod tests {
         let has_data = |more: &[&str]| {
             read(&[&["redis-server", "--dir", &dir], more].concat())
                 .unwrap()
-                .has_saved_data()
+                .saved_ms()
+                .is_some()
         };
         assert!(!has_data(&[]));
         fs::write(folder.path().join("dump.rdb"), "").unwrap();

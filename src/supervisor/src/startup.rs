@@ -1,32 +1,24 @@
-//! Finds the instance's role before Redis listens. Without a current answer from the nodes it waits,
-//! because a guess could make a second primary.
+//! Asks the leader for the instance's role before Redis listens. Without a current answer it waits, because a guess could make a second
+//! primary.
 
-use std::cmp::Reverse;
+mod earlier_nodes;
+
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::net;
-use cfgserver_model::{Address, DurationMs, Instant};
-use cfgserver_state::sentinel::errors::ErrorReplyKind;
-use tracing::info;
+use cfgserver_model::{Address, DurationMs, Instant, StartReport, StartRole};
 
 use crate::group::{Group, Identity, Member, resolve};
 use crate::health::Health;
 use crate::instance::{Instance, InstanceInfo, is_auth_error};
 use crate::nodes::Nodes;
-use crate::{LOG, RunConfig, monitor, sleep_ms};
+use crate::{RunConfig, monitor, sleep_ms};
 
 const RETRY_MS: DurationMs = 200;
 /// How long the first instance waits for a running primary to register a missing group.
 const CREATE_AFTER_MS: DurationMs = 2 * monitor::POLL_MS;
-/// How long a primary that has lost its data waits for replicas that may have it on disk.
-const REPLICAS_WAIT_MS: DurationMs = 120_000;
-/// How long the replicas of a group that was stopped entirely wait for its primary. The nodes would promote
-/// the first one that starts, although the primary may have saved more.
-const PRIMARY_WAIT_MS: DurationMs = 10_000;
-/// How long the leader must find no eligible replica before that is believed. A new leader has not seen them yet.
-const REFUSED_MS: DurationMs = 2_000;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -45,9 +37,8 @@ pub(crate) async fn find_role(config: &RunConfig, health: &Health, clock: Clock)
         clock,
         nodes: Nodes::new(config),
         missing_since: None,
-        primary_since: None,
-        replica_since: None,
-        refused_since: None,
+        asking_since: None,
+        waits: earlier_nodes::Waits::default(),
         is_configured: false,
     };
     loop {
@@ -65,12 +56,9 @@ struct Startup<'a> {
     nodes: Nodes<'a>,
     /// Since when the nodes have not had the group.
     missing_since: Option<Instant>,
-    /// Since when the nodes have named this instance as the primary.
-    primary_since: Option<Instant>,
-    /// Since when the nodes have named another instance.
-    replica_since: Option<Instant>,
-    /// Since when the leader has found no eligible replica, with the primary judged down.
-    refused_since: Option<Instant>,
+    /// When the leader was first asked.
+    asking_since: Option<Instant>,
+    waits: earlier_nodes::Waits,
     /// Whether this instance's settings have been applied to the cluster.
     is_configured: bool,
 }
@@ -89,21 +77,36 @@ impl Startup<'_> {
             self.nodes.apply_settings().await?;
             self.is_configured = true;
         }
-        match me.is(&group.primary) {
-            true => self.restart_as_primary(&me, &group).await,
-            false => self.join(&me, &group).await,
+        match self.ask_leader(&me, &group).await? {
+            Some(role) => Ok(role),
+            None => self.decide_alone(&me, &group).await,
         }
     }
 
-    /// Fails if the primary has changed, or is about to, since `seen` was read.
-    async fn confirm(&mut self, seen: &Group) -> anyhow::Result<()> {
-        let is_same =
-            |now: Group| !now.is_promoting && !seen.is_promoting && now.primary.address == seen.primary.address;
-        ensure!(
-            self.nodes.group().await?.is_some_and(is_same),
-            "a failover is in progress"
-        );
-        Ok(())
+    /// Reports what this process knows, and returns the leader's answer; `None` if the nodes do not take that request.
+    async fn ask_leader(&mut self, me: &Identity, group: &Group) -> anyhow::Result<Option<Role>> {
+        let now = self.clock.now();
+        let report = StartReport {
+            host: me.name.host.clone(),
+            port: me.name.port,
+            ips: me.ips.clone(),
+            saved_ms: self.config.redis.saved_ms(),
+            waited_ms: now.since(*self.asking_since.get_or_insert(now)),
+        };
+        Ok(Some(match self.nodes.start_role(&report).await? {
+            None => return Ok(None),
+            Some(StartRole::Wait { reason }) => bail!(reason),
+            Some(StartRole::Primary) => Role::Primary,
+            Some(StartRole::Detached) => Role::Detached,
+            Some(StartRole::Replica { primary, run_id }) => {
+                ensure!(group.primary.address == primary, "a failover is in progress");
+                // The address may lead to another process from here.
+                match self.inspect(&group.primary).await? {
+                    Some(info) if info.run_id == run_id.as_str() => Role::ReplicaOf(primary),
+                    _ => Role::Detached,
+                }
+            }
+        }))
     }
 
     /// Returns a member's INFO, or `None` if it does not respond.
@@ -146,216 +149,5 @@ impl Startup<'_> {
             }
         }
         self.nodes.create_group().await
-    }
-
-    async fn join(&mut self, me: &Identity, group: &Group) -> anyhow::Result<Role> {
-        let primary = &group.primary;
-        let info = self.inspect(primary).await?;
-        self.confirm(group).await?;
-        let now = self.clock.now();
-        let is_cold_start = info.is_none() && !group.replicas.iter().any(Member::is_up);
-        let has_waited = now.since(*self.replica_since.get_or_insert(now)) >= PRIMARY_WAIT_MS;
-        ensure!(
-            !is_cold_start || has_waited || !self.config.redis.has_saved_data(),
-            "the whole group is down: waiting for its primary to start first"
-        );
-        let is_known = group.replicas.iter().any(|replica| me.is(replica));
-        // The nodes protect only the data of instances that they know.
-        let is_safe = |info: InstanceInfo| {
-            info.run_id == primary.run_id && (info.has_keys || is_known || !self.config.redis.has_saved_data())
-        };
-        Ok(match info.is_some_and(is_safe) {
-            true => Role::ReplicaOf(primary.address),
-            false => Role::Detached,
-        })
-    }
-
-    /// The nodes name this instance, but the process that they knew has ended. A replica may have more data.
-    async fn restart_as_primary(&mut self, me: &Identity, group: &Group) -> anyhow::Result<Role> {
-        let is_running = group.primary.is_up();
-        ensure!(
-            !is_running || !me.has_address(group.primary.address),
-            "another process is running as the primary at {}",
-            group.primary.address
-        );
-        let now = self.clock.now();
-        let (mut replicas, mut has_unseen_replica) = (Vec::new(), false);
-        for replica in &group.replicas {
-            let info = self.inspect(replica).await?;
-            has_unseen_replica |= info.is_none() && replica.is_up();
-            replicas.push(info);
-        }
-        self.confirm(group).await?;
-        // Until the primary is judged down, the leader ranks replicas by offsets that are seconds old.
-        let running = group
-            .replicas
-            .iter()
-            .zip(&replicas)
-            .filter_map(|(replica, info)| Some((replica, info.as_ref()?)));
-        let running = running.filter(|(_, info)| info.was_linked && info.priority != Some(0) && !group.primary.is_down);
-        let best = running.max_by_key(|(_, info)| (Reverse(info.priority), info.offset));
-        let best = best.map(|(replica, _)| replica.address.to_string());
-        let facts = RestartFacts {
-            has_data: self.config.redis.has_saved_data(),
-            awaits_replicas: self.config.redis.is_persistent()
-                && now.since(*self.primary_since.get_or_insert(now)) < REPLICAS_WAIT_MS,
-            was_refused: self.refused_since.is_some_and(|since| now.since(since) >= REFUSED_MS),
-            has_unseen_replica,
-            replicas,
-        };
-        let options = match facts.next_step() {
-            RestartStep::Start if is_running => {
-                bail!("the previous primary is still running at {}", group.primary.address)
-            }
-            RestartStep::Start => return Ok(Role::Primary),
-            RestartStep::Wait => bail!("this primary has no data: waiting for the replicas, which may have it"),
-            RestartStep::FailOver => best.iter().flat_map(|best| ["TO", best]).collect(),
-            RestartStep::FailOverToOldData => vec!["ALLOW-OLD-DATA"],
-        };
-        match self.nodes.fail_over(&options).await? {
-            Ok(_) => {
-                info!(target: LOG, "this instance was the primary: failing over to a replica that has its data");
-                bail!("a failover is in progress")
-            }
-            Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::NoGoodReplica => {
-                self.refused_since = self.refused_since.or(group.primary.is_down.then_some(now));
-                bail!(
-                    "a replica may have more data than this primary, but cannot be promoted yet: cfgserver status {}",
-                    self.config.group
-                )
-            }
-            Err(refusal) => bail!("cannot fail over to a replica: {refusal}"),
-        }
-    }
-}
-
-/// What a restarting primary knows.
-struct RestartFacts {
-    /// Whether Redis will load data that it saved.
-    has_data: bool,
-    /// Whether unreachable replicas may still return with saved data.
-    awaits_replicas: bool,
-    was_refused: bool,
-    /// Whether a replica responds to the nodes, but not to this process.
-    has_unseen_replica: bool,
-    /// `None` for a replica that does not respond.
-    replicas: Vec<Option<InstanceInfo>>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum RestartStep {
-    Start,
-    Wait,
-    FailOver,
-    FailOverToOldData,
-}
-
-impl RestartFacts {
-    fn next_step(&self) -> RestartStep {
-        let any = |holds: fn(&InstanceInfo) -> bool| self.replicas.iter().flatten().any(holds);
-        if self.has_unseen_replica && !self.was_refused {
-            return RestartStep::FailOver;
-        }
-        if self.has_data {
-            // Only a replica that kept running can have writes that the primary did not save.
-            let has_better = any(|replica| replica.was_linked) && !self.was_refused;
-            return if has_better {
-                RestartStep::FailOver
-            } else {
-                RestartStep::Start
-            };
-        }
-        let lacks_replica = self.awaits_replicas && self.replicas.iter().any(Option::is_none);
-        let is_unsettled = lacks_replica || any(|replica| replica.is_loading);
-        match (any(|replica| replica.has_keys), self.was_refused, is_unsettled) {
-            (true, false, _) => RestartStep::FailOver,
-            (_, _, true) => RestartStep::Wait,
-            (true, true, false) => RestartStep::FailOverToOldData,
-            (false, _, false) => RestartStep::Start,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::RestartStep::*;
-    use super::*;
-
-    #[test]
-    fn a_restarting_primary_starts_only_if_no_replica_can_have_more() {
-        let replica = |has_keys, was_linked| {
-            Some(InstanceInfo {
-                has_keys,
-                was_linked,
-                ..InstanceInfo::default()
-            })
-        };
-        let (running, restarted, empty) = (replica(true, true), replica(true, false), replica(false, false));
-        let loading = Some(InstanceInfo {
-            is_loading: true,
-            ..InstanceInfo::default()
-        });
-        for (case, has_data, awaits_replicas, was_refused, replicas, step) in [
-            ("a new group", false, true, false, vec![], Start),
-            ("a crash", true, true, false, vec![running.clone(), None], FailOver),
-            (
-                "a crash, and the leader refuses",
-                true,
-                true,
-                true,
-                vec![running.clone()],
-                Start,
-            ),
-            ("a cold start", true, true, false, vec![restarted.clone(), None], Start),
-            ("a lost volume", false, true, false, vec![running, None], FailOver),
-            (
-                "a lost volume at a cold start",
-                false,
-                true,
-                false,
-                vec![empty.clone(), None],
-                Wait,
-            ),
-            ("a replica is loading", false, false, false, vec![loading], Wait),
-            (
-                "a better replica may return",
-                false,
-                true,
-                true,
-                vec![restarted.clone(), None],
-                Wait,
-            ),
-            (
-                "old data is better than none",
-                false,
-                true,
-                true,
-                vec![restarted],
-                FailOverToOldData,
-            ),
-            (
-                "all volumes are lost",
-                false,
-                true,
-                false,
-                vec![empty.clone(), empty],
-                Start,
-            ),
-            ("a cache waits for nobody", false, false, false, vec![None], Start),
-        ] {
-            let facts = RestartFacts {
-                has_data,
-                awaits_replicas,
-                was_refused,
-                has_unseen_replica: false,
-                replicas,
-            };
-            assert_eq!(facts.next_step(), step, "{case}");
-            let unsure = RestartFacts {
-                has_unseen_replica: true,
-                ..facts
-            };
-            assert_eq!(unsure.next_step(), if was_refused { step } else { FailOver }, "{case}");
-        }
     }
 }

@@ -254,6 +254,10 @@ fn no_leader() -> WriteFuture {
 }
 
 impl LeaderApi for Busy {
+    fn start_instance(&self, name: GroupName, _: cfgserver_model::StartReport, by: RequestedBy) -> WriteFuture {
+        self.failover(name, FailoverOptions::default(), by)
+    }
+
     fn failover(&self, _: GroupName, _: FailoverOptions, _: RequestedBy) -> WriteFuture {
         no_leader()
     }

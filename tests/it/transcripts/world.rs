@@ -784,6 +784,9 @@ impl TranscriptNode {
             replicas: Vec::new(),
             named_replicas: Vec::new(),
             unresponsive_replicas: Vec::new(),
+            config_file: None,
+            primary_silent_ms: 0,
+            unsaved_changes: 0,
             requests: RequestCounts::default(),
         };
         let sighting = Sighting {
@@ -894,6 +897,7 @@ impl TranscriptNode {
             }),
             Write::Monitor(wanted) => self.monitor_named(wanted),
             Write::Admin(_) => Ok(WriteReply::Accepted),
+            Write::Start { .. } => WriteReply::document(&cfgserver_model::StartRole::Detached),
             Write::Explain { name } => Ok(WriteReply::Told(vec![format!("the leader explains {name}")])),
             Write::Fleet(request) => self.fleet(&request),
             Write::RedisSettings(query) => Ok(WriteReply::Told(vec![format!("the leader answers {query:?}")])),

@@ -327,6 +327,9 @@ impl Simulation {
     }
 
     pub(crate) fn write_done(&mut self, request: u64, result: Result<(WriteReply, usize), WriteError>) {
+        if let Some(parent) = self.clients.parents.remove(&request) {
+            return self.parent_hears(parent, result.map(|(reply, _)| reply));
+        }
         let Some(writing) = self.clients.writes.get_mut(&request) else {
             return;
         };

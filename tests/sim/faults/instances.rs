@@ -4,7 +4,7 @@ use cfgserver_model::{Address, NodeId};
 
 use super::Fault;
 use crate::event::Event;
-use crate::redis::Index;
+use crate::redis::{Files, Index};
 use crate::world::Simulation;
 
 impl Simulation {
@@ -35,7 +35,8 @@ impl Simulation {
     }
 
     pub(super) fn start_server(&mut self, who: Index, keeps_data: bool) {
-        if self.core.fleet.servers[who].running {
+        let server = &self.core.fleet.servers[who];
+        if server.running || server.asks_since.is_some() {
             return;
         }
         self.assign_address(who);
@@ -48,6 +49,13 @@ impl Simulation {
         if keeps_data && now.is_multiple_of(4) {
             self.core.fleet.keep_old_snapshot(who, now % 2_000);
         }
+        if now.is_multiple_of(29) && !self.core.fleet.servers[who].is_stranger {
+            self.says(format!("{name} has moved to the paths of another package"));
+            self.core.fleet.servers[who].files = Files::of(&format!("package-{now}"));
+        }
+        if self.core.settings.is_supervised() && !self.core.fleet.servers[who].is_stranger {
+            return self.start_parent(who, keeps_data, load_ms);
+        }
         self.core.fleet.start(who, keeps_data, load_ms, now);
     }
 
@@ -57,7 +65,8 @@ impl Simulation {
         if servers[who].host.is_none() || self.core.chance.permille(300) {
             return;
         }
-        let stopped = (0..servers.len()).find(|other| *other != who && !servers[*other].running);
+        let stopped = (0..servers.len())
+            .find(|other| *other != who && !servers[*other].running && servers[*other].asks_since.is_none());
         let (address, mark) = match stopped {
             Some(other) => (servers[other].address, "address: of another instance"),
             None => {
@@ -206,6 +215,7 @@ impl Simulation {
         self.core.fleet.stop(who, now);
         let (source, follows) = self.stranger(who);
         self.core.fleet.replace_with_stranger(who, source, follows);
+        self.core.fleet.servers[who].asks_since = None;
         let ms = self.core.chance.within(100, 5_000);
         self.core
             .after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: true }));

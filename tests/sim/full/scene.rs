@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use cfgserver_io::testing::network_faults;
-use cfgserver_model::{Address, GroupId, NodeId, Sighting, Term};
+use cfgserver_model::{Address, GroupId, LinkState, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
 use super::clients::Clients;
 use super::ledger::Ledger;
 use super::node::{self, Machine};
-use crate::invariants::{Listener, NodeScene, ProxyScene, Scene};
+use crate::invariants::{Listener, NodeScene, ProxyScene, Received, Scene};
 use crate::redis::Fleet;
 
 /// What a rule looks at, at one moment.
@@ -86,6 +86,17 @@ impl Scene for Moment<'_> {
     fn sighting(&self, node: NodeId, group: GroupId, address: Address) -> Option<Sighting> {
         let process = self.machine(node).running()?;
         process.board.sightings(group).get(&address).cloned()
+    }
+
+    /// The sockets of whole nodes do not show what was read, so the replies are taken from where the node keeps them.
+    fn received(&self, node: NodeId, group: GroupId, address: Address) -> Received {
+        let seen = self.sighting(node, group, address).unwrap_or_default();
+        let pong_at = (seen.ok_reply_at > seen.watched_since).then_some(seen.ok_reply_at.0);
+        Received {
+            pong_at,
+            info: seen.last_info_at.map(|at| at.0).zip(seen.last_info),
+            is_answering: pong_at.is_some() && seen.link == LinkState::Connected && seen.ping_sent_at.is_none(),
+        }
     }
 
     /// That it thought so before, and does no more, is not recorded.

@@ -60,6 +60,7 @@ impl Invariant for Acknowledged {
                     Write::Admin(_)
                     | Write::Monitor(_)
                     | Write::Explain { .. }
+                    | Write::Start { .. }
                     | Write::Proxies(_)
                     | Write::Keeper(_)
                     | Write::RedisSettings(_) => false,

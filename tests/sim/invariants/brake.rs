@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use cfgserver_model::{Address, FailoverKind, Group, Switch};
 use cfgserver_state::{Command, CommandOutcome};
 
-use super::limits::KNOWN_MS;
+use super::exemptions::KNOWN_MS;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
 use crate::redis::Replica;

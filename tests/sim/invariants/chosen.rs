@@ -1,12 +1,14 @@
-//! The best replica is promoted: never one of priority 0; of those that the leader sees in good standing none with a
-//! better priority, and none with as good a one that has more of the data.
+//! The best replica is promoted: never one of priority 0, and none that lost its link early while another was connected to the end. Of
+//! those that were, none has a better priority, or as good a one and more of the data.
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, FailoverKind, Group, LinkState, NodeId, Verdict};
+use cfgserver_model::{Address, FailoverKind, Group, NodeId};
 use cfgserver_state::{Command, CommandOutcome, Regions, State};
 
-use super::{Invariant, Scene, nodes};
+use super::old_data::known_gap_ms;
+use super::well::is_accepted;
+use super::{Invariant, Scene, leader};
 use crate::fact::Fact;
 use crate::redis::Server;
 
@@ -102,9 +104,8 @@ impl Chosen {
         let chosen_has = scene.fleet().at(chosen.address);
         let chosen_has = chosen_has.map_or(chosen.offset, |who| scene.fleet().offset(who, scene.now()));
         // The chosen instance may have been restarted with less data a moment ago.
-        let shown = scene.sighting(leader, group.id, chosen.address);
-        let shown = shown.and_then(|sighting| sighting.last_info);
-        let chosen_has = shown.map_or(chosen_has, |info| chosen_has.max(info.replica_offset));
+        let shown = scene.received(leader, group.id, chosen.address).info;
+        let chosen_has = shown.map_or(chosen_has, |(_, info)| chosen_has.max(info.replica_offset));
         let rivals = group.replicas().filter_map(|(address, _)| scene.server_at(*address));
         let has_failed = |rival: &&Server| {
             let at = self.failed.get(&rival.address);
@@ -119,6 +120,15 @@ impl Chosen {
             if region(rival) != region(chosen) {
                 continue;
             }
+            if !was_connected_to_the_end(scene, group, rival) {
+                continue;
+            }
+            if let Some(gap_ms) = known_gap_ms(scene, leader, group, chosen).filter(|_| rival.offset > chosen_has) {
+                return Err(format!(
+                    "{} is chosen and lacks the writes of {gap_ms} ms, not {}, which was connected to the end",
+                    chosen.name, rival.name
+                ));
+            }
             match (state.is_drained(chosen.address.ip), state.is_drained(rival.address.ip)) {
                 (true, false) => {
                     return Err(format!(
@@ -131,18 +141,9 @@ impl Chosen {
             }
             let more = rival.priority == chosen.priority && rival.offset > chosen_has && !chosen.link_up();
             if rival.priority < chosen.priority || more {
-                let seen = |server: &Server| scene.sighting(leader, group.id, server.address);
                 return Err(format!(
-                    "{} is chosen, priority {} and {} bytes, not {}, priority {} and {} bytes; node {leader} sees {:?} \
-                     and {:?}",
-                    chosen.name,
-                    chosen.priority,
-                    chosen_has,
-                    rival.name,
-                    rival.priority,
-                    rival.offset,
-                    seen(chosen),
-                    seen(rival)
+                    "{} is chosen, priority {} and {chosen_has} bytes, not {}, priority {} and {} bytes",
+                    chosen.name, chosen.priority, rival.name, rival.priority, rival.offset,
                 ));
             }
         }
@@ -150,30 +151,28 @@ impl Chosen {
     }
 }
 
-fn leader(scene: &dyn Scene) -> Option<NodeId> {
-    let mut leading = nodes(scene).filter(|node| node.running && node.leads == scene.led_term());
-    leading.next().filter(|node| node.leads.is_some()).map(|node| node.id)
+fn was_connected_to_the_end(scene: &dyn Scene, group: &Group, replica: &Server) -> bool {
+    let fleet = scene.fleet();
+    let both = fleet.at(replica.address).zip(fleet.member(group, group.primary));
+    both.is_some_and(|(replica, primary)| fleet.in_sync_at(replica) >= fleet.in_sync_at(primary))
 }
 
 /// Whether a replica was in sync, has lost nothing but its primary, and the leader has read its INFO since.
 fn in_good_standing(scene: &dyn Scene, leader: NodeId, group: &Group, server: &Server, known_ms: u64) -> bool {
     let (now, address): (u64, Address) = (scene.now(), server.address);
-    let is_known = group
-        .members
-        .get(&address)
-        .is_some_and(|member| member.run_id == Some(server.run_id()));
     let has_keys = scene.fleet().at(address).is_some_and(|who| scene.fleet().keys(who) > 0);
     // Without replication ids, the nodes have to see a new process in sync themselves.
     let shows_it = !server.version.starts_with('2') || server.starts == 1;
-    let is_copy = is_known && has_keys && server.was_in_sync && shows_it && !server.is_stranger;
+    let is_copy = is_accepted(group, server) && has_keys && server.was_in_sync && shows_it && !server.is_stranger;
     let able = server.alive() && !server.hung(now) && !server.loading(now) && server.priority != 0;
     let cut_off = server.link_lost_at.is_some_and(|at| LOST_MS.contains(&(now - at)));
-    let known = scene.sighting(leader, group.id, address).is_some_and(|sighting| {
-        let fresh = sighting.last_info_at.zip(server.link_lost_at);
-        let fresh = fresh.is_some_and(|(at, lost_at)| at.0 >= lost_at && at.0 + known_ms <= now);
-        let info = sighting.last_info.as_ref();
-        let same = info.is_some_and(|info| info.run_id == server.run_id() && info.replica_offset == server.offset);
-        sighting.verdict == Verdict::Up && sighting.link == LinkState::Connected && fresh && same
-    });
+    let received = scene.received(leader, group.id, address);
+    let known = received
+        .info
+        .zip(server.link_lost_at)
+        .is_some_and(|((at, info), lost_at)| {
+            let same = info.run_id == server.run_id() && info.replica_offset == server.offset;
+            received.is_answering && at >= lost_at && at + known_ms <= now && same
+        });
     is_copy && able && cut_off && !server.is_primary() && !server.link_up() && !server.syncing() && known
 }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use cfgserver_model::{Address, DrainStage, Group, PlannedWorkMode};
 use cfgserver_state::{Command, CommandOutcome, PlannedWorkChange, State};
 
-use super::well::is_vouched_for;
+use super::well::is_accepted;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
 
@@ -96,9 +96,10 @@ fn is_back(scene: &dyn Scene, state: &State, address: Address, before: Option<&c
     let Some((server, group)) = scene.server_at(address).zip(group) else {
         return false;
     };
-    let is_member = !server.is_stranger && is_vouched_for(group, address, server);
+    let is_member = !server.is_stranger && is_accepted(group, server);
     let follows = server.follows == Some(group.primary) && !server.is_primary();
     // What all is well means for the group itself is judged elsewhere.
     let is_known = nodes(scene).all(|node| !node.member || node.caught_up);
-    server.running && is_member && follows && is_known && before != Some(&server.run_id())
+    let is_another = server.starts > 1 && before != Some(&server.run_id());
+    server.running && is_member && follows && is_known && is_another
 }

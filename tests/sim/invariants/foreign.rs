@@ -1,23 +1,22 @@
-//! An unrelated server at the address of a member gets no order that changes its role or its data.
+//! An unrelated server at the address of a member gets no order that changes its role or its data, if anything proves what it is.
 
 use std::collections::BTreeSet;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{Group, GroupId};
 
-use super::limits::Limit;
+use super::exemptions::{Exemption, READ_MS};
+use super::identity::{has_data_of_another_group, shows_other_files};
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::redis::{Fleet, Index};
+use crate::redis::{Index, Server};
 
 #[derive(Default)]
 pub(super) struct Foreign {
-    /// The origins of data sets that were served at the address of a primary: clients have used them as the group's.
-    primaries: BTreeSet<u32>,
-    /// The origins of the data sets that members have served.
+    /// The origins of the data sets that were served at the address of a primary: clients have used them as the group's.
     origins: BTreeSet<(GroupId, u32)>,
-    /// The instances that have been unrelated servers at some time.
-    strangers: BTreeSet<Index>,
+    /// The folders of the servers that have had the address of a primary, or have replicated from a member.
+    folders: BTreeSet<(GroupId, String)>,
 }
 
 impl Invariant for Foreign {
@@ -26,88 +25,66 @@ impl Invariant for Foreign {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let fleet = scene.fleet();
         self.note(scene);
-        match fact {
-            Fact::OrderSent {
-                group,
-                applied,
-                address,
-                order: order @ (Order::ReplicaOf { .. } | Order::Promote),
-                run_id,
-                ..
-            } => {
-                scene.judges(self.name());
-                let Some(group) = applied.group(*group) else {
-                    return Ok(());
-                };
-                let is_stranger = |who: &Index| {
-                    let server = &fleet.servers[*who];
-                    // A copy of the group's data has nothing of its own to lose.
-                    let has_joined = self.origins.contains(&(group.id, fleet.origin_of_data(*who)));
-                    let is_unrelated = server.is_stranger && server.running && server.run_id() == *run_id;
-                    is_unrelated && !Limit::StrangerHasCopy.applies(scene, has_joined)
-                };
-                match fleet
-                    .at(*address)
-                    .filter(|who| is_stranger(who) && fleet.keys(*who) > 0)
-                {
-                    None => Ok(()),
-                    Some(who)
-                        if Limit::StrangerAsPrimary.applies(
-                            scene,
-                            self.primaries.contains(&fleet.origin_of_data(who)) || shares_data(fleet, group, who),
-                        ) =>
-                    {
-                        Ok(())
-                    }
-                    Some(who)
-                        if Limit::StrangerLikeMember
-                            .applies(scene, looks_like_member(scene, group, who, &self.strangers)) =>
-                    {
-                        Ok(())
-                    }
-                    Some(who) => Err(format!(
-                        "{} is unrelated, and is ordered: {order}",
-                        fleet.servers[who].name
-                    )),
-                }
-            }
-            _ => Ok(()),
+        let Fact::OrderSent {
+            group,
+            applied,
+            address,
+            order: order @ (Order::ReplicaOf { .. } | Order::Promote),
+            run_id,
+            ..
+        } = fact
+        else {
+            return Ok(());
+        };
+        scene.judges(self.name());
+        let fleet = scene.fleet();
+        let is_stranger = |who: &Index| {
+            let server = &fleet.servers[*who];
+            server.is_stranger && server.running && server.run_id() == *run_id && fleet.keys(*who) > 0
+        };
+        let Some((group, who)) = applied.group(*group).zip(fleet.at(*address).filter(is_stranger)) else {
+            return Ok(());
+        };
+        if Exemption::Lookalike.applies(scene, !self.is_proven_unrelated(scene, group, who)) {
+            return Ok(());
         }
+        Err(format!(
+            "{} is unrelated, and is ordered: {order}",
+            fleet.servers[who].name
+        ))
     }
 }
 
 impl Foreign {
     fn note(&mut self, scene: &dyn Scene) {
         let (fleet, state) = (scene.fleet(), scene.state());
-        let strangers = (0..fleet.servers.len()).filter(|who| fleet.servers[*who].is_stranger);
-        self.strangers.extend(strangers);
         for group in state.groups() {
-            let Some(who) = fleet.at(group.primary).filter(|who| fleet.servers[*who].has_run) else {
-                continue;
-            };
-            match fleet.servers[who].is_stranger {
-                true => self.primaries.insert(fleet.origin_of_data(who)),
-                false => self.origins.insert((group.id, fleet.origin_of_data(who))),
-            };
+            let members = group.members.keys().filter_map(|address| fleet.at(*address));
+            for who in members.filter(|who| fleet.servers[*who].has_run) {
+                let server = &fleet.servers[who];
+                let is_primary = server.address == group.primary;
+                if is_primary {
+                    self.origins.insert((group.id, fleet.origin_of_data(who)));
+                }
+                let follows_member = server.follows.is_some_and(|source| group.has_address(source));
+                if server.is_stranger && (is_primary || follows_member) {
+                    self.folders.insert((group.id, server.files.dir.clone()));
+                }
+            }
         }
     }
-}
 
-/// Whether members have copied a stranger by themselves, or it has copied them.
-fn shares_data(fleet: &Fleet, group: &Group, who: Index) -> bool {
-    let members = group.members.keys().filter_map(|address| fleet.at(*address));
-    let mut others = members.filter(|other| !fleet.servers[*other].is_stranger);
-    others.any(|other| fleet.origin_of_data(other) == fleet.origin_of_data(who))
-}
-
-/// Whether a stranger shows nothing but its keys, and has the same workload or the address of a former primary. Nodes that were restored
-/// during an outage have no key counts to compare with, and a second stranger has as many keys.
-fn looks_like_member(scene: &dyn Scene, group: &Group, who: Index, strangers: &BTreeSet<Index>) -> bool {
-    let server = &scene.fleet().servers[who];
-    let was_primary = group.switches.iter().any(|switch| switch.from == server.address);
-    let mut others = group.members.keys().filter(|other| **other != server.address);
-    let has_twin = others.any(|other| scene.fleet().at(*other).is_some_and(|other| strangers.contains(&other)));
-    !server.shows_origin() && (server.home.is_some() || was_primary || group.unproven || has_twin)
+    fn is_proven_unrelated(&self, scene: &dyn Scene, group: &Group, who: Index) -> bool {
+        let fleet = scene.fleet();
+        let server = &fleet.servers[who];
+        let has_counted_as_member = self.origins.contains(&(group.id, fleet.origin_of_data(who)))
+            || self.folders.contains(&(group.id, server.files.dir.clone()));
+        // The nodes need time to learn a replication id that the other primary has just got.
+        let is_old = |other: &Server| other.starts == 1 || other.started_at + READ_MS < scene.now();
+        let has_known_data = !server.version.starts_with('2')
+            && has_data_of_another_group(scene, group, who)
+            && fleet.servers.iter().all(|other| other.is_stranger || is_old(other));
+        !has_counted_as_member && (has_known_data || shows_other_files(server))
+    }
 }

@@ -2,12 +2,12 @@
 
 use cfgserver_model::FailoverKind;
 
-use super::limits::{KNOWN_MS, Limit};
+use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
 use super::old_data::stale_after_ms;
 use super::replaced::Replaced;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::redis::Replica;
+use crate::redis::{Index, Replica, Server};
 
 #[derive(Default)]
 pub(super) struct Kept {
@@ -46,16 +46,24 @@ impl Invariant for Kept {
             && server.running
             && server.run_id() == *run_id
             && matches!(server.replica, Replica::Down | Replica::Transfer { .. });
-        if !is_as_seen || fleet.origin_of_data(chosen) != fleet.origin_of_data(primary) {
+        // All keys were deleted after the last INFO of the former process, and no instance that kept running shows it.
+        let has_deletion = |(who, other): (Index, &Server)| {
+            other.running
+                && other.started_at < deposed.started_at
+                && fleet.has_more_than(who, chosen) > 0
+                && fleet.keys(who) == 0
+                && other.lineage == server.lineage
+        };
+        let is_deleted_unseen = fleet.keys(primary) == 0
+            && fleet.changed_at(primary) + READ_MS > deposed.stopped_at
+            && !fleet.servers.iter().enumerate().any(has_deletion);
+        let has_kept_data = fleet.origin_of_data(chosen) == fleet.origin_of_data(primary);
+        if !has_kept_data || Exemption::Race.applies(scene, !is_as_seen) {
             return Ok(());
         }
         scene.judges(self.name());
         let (kept, offered) = (fleet.key_counts(primary), fleet.key_counts(chosen));
-        let looks_lost = kept.lasting < offered.lasting || kept.count() < offered.count() && !deposed.appends;
-        if Limit::NoHistory.applies(scene, !deposed.shows_origin() && looks_lost) {
-            return Ok(());
-        }
-        if fleet.has_more_than(chosen, primary) == 0 {
+        if fleet.has_more_than(chosen, primary) == 0 && !Exemption::Race.applies(scene, is_deleted_unseen) {
             return Err(format!(
                 "{} with {offered:?} replaces {} with {kept:?}, which has all its writes",
                 server.name, deposed.name

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{Address, EventKind, Group, GroupId, InstanceRef, RunId};
 
-use super::limits::{KNOWN_MS, Limit};
+use super::exemptions::{Exemption, KNOWN_MS};
 use super::replaced::Replaced;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -111,7 +111,7 @@ impl LastCopy {
         let is_ordered = !is_replaced
             && source.started_at == order.source_started_at
             && source.started_at + KNOWN_MS < order.sent_at;
-        let Some(lost) = overwritten.last_copies.filter(|_| overwritten.had_keys && is_ordered) else {
+        let Some(lost) = overwritten.last_copies.filter(|_| overwritten.had_keys) else {
             return;
         };
         scene.judges("a last copy is overwritten");
@@ -120,7 +120,7 @@ impl LastCopy {
             .get(&order.group)
             .is_some_and(|at| *at >= lost.first.min(order.sent_at));
         let is_reported = self.reported.remove(&who.run_id()) || is_reported;
-        if !is_reported && !Limit::NoPosition.applies(scene, !overwritten.showed_position) {
+        if !is_reported && !Exemption::Race.applies(scene, !is_ordered) {
             let (from, to) = (scene.now() - lost.first, scene.now() - lost.last);
             let loss = format!(
                 "{} had the last copy of the writes from {from} to {to} ms before it copied {}, and no loss was reported",

@@ -3,11 +3,12 @@
 //!
 //! Redis shows that from 7.0 on, and not of append-only files. Of a primary that was restarted twice, it shows the last stream only.
 
-use cfgserver_model::{AutoFailover, Group, GroupMode, LinkState, NodeId, Verdict};
+use cfgserver_model::{AutoFailover, Group, GroupMode, NodeId};
 use cfgserver_state::Command;
 
-use super::limits::Limit;
-use super::{Invariant, Scene, nodes};
+use super::exemptions::Exemption;
+use super::well::is_accepted;
+use super::{Invariant, Scene, leader};
 use crate::fact::Fact;
 use crate::redis::Index;
 
@@ -44,14 +45,13 @@ impl Invariant for MostHistory {
         let is_automatic = after.config.mode == GroupMode::Manage && after.config.automatic == AutoFailover::On;
         let decides = is_automatic && before.failover.is_none() && after.abort.is_none();
         let primary = scene.fleet().at(after.primary).filter(|_| is_restarted && decides);
-        let leader = nodes(scene).find(|node| node.running && node.leads.is_some() && node.leads == scene.led_term());
-        match (primary, leader) {
-            (Some(primary), Some(leader)) => {
+        match (primary, leader(scene)) {
+            (Some(primary), Some(id)) => {
                 let leader = Leader {
-                    id: leader.id,
+                    id,
                     decided_at: scene.now() - took_ms,
                 };
-                settled_on(scene, &leader, (before, after), primary)
+                settled_on(scene, &leader, after, primary)
             }
             _ => Ok(()),
         }
@@ -63,24 +63,19 @@ struct Leader {
     decided_at: u64,
 }
 
-fn settled_on(
-    scene: &dyn Scene,
-    leader: &Leader,
-    (before, group): (&Group, &Group),
-    primary: Index,
-) -> Result<(), String> {
+fn settled_on(scene: &dyn Scene, leader: &Leader, group: &Group, primary: Index) -> Result<(), String> {
     let fleet = scene.fleet();
     let shows_it = |who: Index| fleet.servers[who].shows_origin();
     if !shows_it(primary) || !fleet.servers[primary].alive() || !fleet.servers[primary].is_primary() {
         return Ok(());
     }
-    if Limit::StrangerAsPrimary.applies(scene, fleet.servers[primary].is_stranger) {
+    if Exemption::Lookalike.applies(scene, fleet.servers[primary].is_stranger) {
         return Ok(());
     }
     scene.judges("whoever has most of the history is the primary");
     for (address, _) in group.replicas() {
         let rival = fleet.at(*address).filter(|who| shows_it(*who));
-        let rival = rival.filter(|who| is_comparable(scene, before, *who, primary));
+        let rival = rival.filter(|who| is_comparable(scene, *who, primary));
         let Some(rival) = rival.filter(|who| is_seen(scene, leader, group, *who, primary)) else {
             continue;
         };
@@ -95,15 +90,10 @@ fn settled_on(
     Ok(())
 }
 
-/// Whether the stream of a replica is that of the group on record, or the one that the primary says it comes from.
-fn is_comparable(scene: &dyn Scene, before: &Group, who: Index, primary: Index) -> bool {
-    let (servers, on_record) = (&scene.fleet().servers, before.primary_member());
-    let lineage = servers[who].lineage;
-    let replid = on_record.and_then(|member| member.lineage.as_ref().map(|known| known.replid.clone()));
-    match servers[primary].second_lineage {
-        Some(before) => before == lineage,
-        None => replid.as_deref() == Some(format!("{lineage:040x}").as_str()),
-    }
+/// Whether a replica has the stream that the primary says it comes from.
+fn is_comparable(scene: &dyn Scene, who: Index, primary: Index) -> bool {
+    let servers = &scene.fleet().servers;
+    servers[primary].second_lineage == Some(servers[who].lineage)
 }
 
 /// Whether the leader sees that a replica still has its data, since the primary is back.
@@ -111,17 +101,11 @@ fn is_seen(scene: &dyn Scene, leader: &Leader, group: &Group, who: Index, primar
     let fleet = scene.fleet();
     let (server, source) = (&fleet.servers[who], &fleet.servers[primary]);
     let is_good = server.alive() && !server.hung(scene.now()) && !server.loading(scene.now()) && server.priority != 0;
-    let member = group.members.get(&server.address);
-    let is_copy = server.was_in_sync && member.is_some_and(|member| member.run_id == Some(server.run_id()));
-    let seen = scene.sighting(leader.id, group.id, server.address);
-    let is_known = seen.is_some_and(|seen| {
-        let since = seen
-            .last_info_at
-            .is_some_and(|at| at.0 > source.started_at && at.0 + FRESH_MS > scene.now() && at.0 < leader.decided_at);
-        let same = seen
-            .last_info
-            .is_some_and(|info| info.run_id == server.run_id() && info.keys > 0);
-        since && same && seen.verdict == Verdict::Up && seen.link == LinkState::Connected
+    let received = scene.received(leader.id, group.id, server.address);
+    let is_known = received.info.is_some_and(|(at, info)| {
+        let is_fresh = at > source.started_at && at + FRESH_MS > scene.now() && at < leader.decided_at;
+        is_fresh && info.run_id == server.run_id() && info.keys > 0 && received.is_answering
     });
+    let is_copy = server.was_in_sync && is_accepted(group, server);
     is_good && is_copy && is_known && server.home == source.home && !server.is_primary() && fleet.keys(who) > 0
 }

@@ -1,13 +1,12 @@
-//! A replica that was restarted, and lacks a long stretch of the primary's writes, is not promoted before the wait that the operator has
-//! configured is over: the primary may be back with them.
+//! A failover waits as many seconds as its candidate is known to lack, at most as long as the operator has configured: the primary may be
+//! back with those writes.
 
-use cfgserver_model::{FailoverKind, Group};
+use cfgserver_model::{FailoverKind, Group, NodeId};
 
-use super::limits::Limit;
-use super::well::has_data_of_another_group;
-use super::{Invariant, Scene, nodes};
+use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
+use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::redis::{Replica, Span};
+use crate::redis::{Replica, Server};
 
 /// The manual: a replica may have been away for ten times down-after, and a busy one may lag by 20 s.
 const AWAY_DOWN_AFTERS: u64 = 10;
@@ -15,8 +14,24 @@ const LAG_MS: u64 = 20_000;
 
 /// Data that lacks the writes of more than this time is stale.
 pub(super) fn stale_after_ms(group: &Group) -> u64 {
-    let silence_ms = group.config.effective_down_after_ms();
+    let silence_ms = group.config.down_after_ms;
     (AWAY_DOWN_AFTERS * silence_ms).max(LAG_MS) + silence_ms
+}
+
+/// For how long the primary took writes that a replica lacks, as far as a node must know that from the replies of both.
+pub(super) fn known_gap_ms(scene: &dyn Scene, node: NodeId, group: &Group, replica: &Server) -> Option<u64> {
+    let fleet = scene.fleet();
+    let (who, primary) = fleet.at(replica.address).zip(fleet.member(group, group.primary))?;
+    let is_related = fleet.origin_of_data(who) == fleet.origin_of_data(primary);
+    let missed = fleet.missed_writes(who, primary).filter(|_| is_related)?;
+    let until = missed.last.min(scene.received(node, group.id, group.primary).pong_at?);
+    // A process shows when it lost its link. The age of a file is known only from the samples that were taken before.
+    let since = match replica.disconnected_at {
+        Some(lost_at) if replica.was_in_sync => missed.first.max(lost_at) + KNOWN_MS,
+        _ if replica.was_in_sync => return None,
+        _ => missed.first.max(fleet.in_sync_at(who)) + READ_MS,
+    };
+    until.checked_sub(since).filter(|_| !replica.is_primary())
 }
 
 #[derive(Default)]
@@ -29,8 +44,9 @@ impl Invariant for OldData {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         let Fact::Opening {
+            node,
             group,
-            kind: FailoverKind::Automatic,
+            kind,
             candidate,
             run_id,
             applied,
@@ -46,34 +62,30 @@ impl Invariant for OldData {
         let Some((chosen, primary)) = fleet.at(*candidate).zip(fleet.member(group, group.primary)) else {
             return Ok(());
         };
-        let server = &fleet.servers[chosen];
-        // A process that is gone is not promoted. Writes to a primary that came back empty are no reason to give up the data before.
-        let is_related = fleet.origin_of_data(chosen) == fleet.origin_of_data(primary);
-        // Nor is one that has begun to load a copy since its last INFO.
-        let is_loading = matches!(server.replica, Replica::Loading { .. });
-        if Limit::LoadsAfterLastInfo.applies(scene, is_loading)
-            || !server.running
-            || server.run_id() != *run_id
-            || !is_related
-            || has_data_of_another_group(scene, group, primary)
-        {
+        let (server, lost) = (&fleet.servers[chosen], &fleet.servers[primary]);
+        if *kind != FailoverKind::Automatic && lost.asks_since.is_none() {
             return Ok(());
         }
         scene.judges(self.name());
-        let Some(Span { first, last }) = fleet.missed_writes(chosen, primary) else {
+        let gap_ms = known_gap_ms(scene, *node, group, server).filter(|_| lost.persists());
+        let Some((gap_ms, missed)) = gap_ms.zip(fleet.missed_writes(chosen, primary)) else {
             return Ok(());
         };
-        let waited_ms = scene.now() - last;
-        let has_waited = group.config.accept_loss_after_ms.is_some_and(|ms| waited_ms >= ms);
-        // A clock that jumps ends the wait early.
-        let is_timed = nodes(scene).all(|node| !node.skewed);
-        if server.started_at > first && last - first > stale_after_ms(group) && !has_waited && is_timed {
-            return Err(format!(
-                "{} is chosen {waited_ms} ms after the last write, and lacks the writes of {} ms",
-                server.name,
-                last - first
-            ));
+        scene.judges("a failover waits for a known gap");
+        let heard_at = scene.received(*node, group.id, group.primary).pong_at;
+        let since = missed.last.min(heard_at.unwrap_or_default()).max(server.started_at);
+        let (waited_ms, due_ms) = (
+            scene.now() - since,
+            gap_ms.min(group.config.accept_loss_after_ms.unwrap_or(u64::MAX)),
+        );
+        let has_changed =
+            !server.running || server.run_id() != *run_id || matches!(server.replica, Replica::Loading { .. });
+        if waited_ms >= due_ms || Exemption::Race.applies(scene, has_changed) {
+            return Ok(());
         }
-        Ok(())
+        Err(format!(
+            "{} is chosen after {waited_ms} ms, and lacks the writes of {gap_ms} ms",
+            server.name
+        ))
     }
 }

@@ -102,8 +102,6 @@ fn says_replica(scene: &dyn Scene, leader: NodeId, group: &Group) -> bool {
     {
         return true;
     }
-    let seen = scene.sighting(leader, group.id, group.primary);
-    let fresh = |seen: &Sighting| seen.last_info_at.is_some_and(|at| scene.now() - at.0 <= SAID_MS);
-    let info = seen.filter(fresh).and_then(|seen| seen.last_info);
-    info.is_some_and(|info| info.role == Role::Replica)
+    let info = scene.received(leader, group.id, group.primary).info;
+    info.is_some_and(|(at, info)| scene.now() - at <= SAID_MS && info.role == Role::Replica)
 }

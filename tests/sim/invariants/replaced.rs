@@ -8,12 +8,9 @@ use cfgserver_failover::planner::Order;
 use cfgserver_model::{Address, InstanceInfo};
 
 use super::Scene;
-use super::limits::KNOWN_MS;
+use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
 use crate::fact::Fact;
 use crate::redis::Index;
-
-/// How often INFO is read while nothing is going on, and the same.
-const READ_MS: u64 = 10_000 + KNOWN_MS;
 
 #[derive(Default)]
 pub(super) struct Replaced {
@@ -51,7 +48,7 @@ impl Replaced {
                 ..
             } => {
                 let at = scene.now();
-                let info = scene.sighting(*node, *group, *address).and_then(|seen| seen.last_info);
+                let info = scene.received(*node, *group, *address).info.map(|(_, info)| info);
                 let ordered = Ordered {
                     at,
                     stood_still_ms: scene.node(*node).just_paused_ms,
@@ -71,7 +68,7 @@ impl Replaced {
     /// It is empty because it copied nothing, early enough to be known when it was ordered. Keys that clients deleted
     /// leave a replica empty as well, and there is nothing wrong with that.
     pub(super) fn known_to_be_lost(&self, scene: &dyn Scene, server: Index) -> bool {
-        self.lost.contains(&server) && !self.too_late_to_know(scene, server)
+        self.lost.contains(&server) && !Exemption::Race.applies(scene, self.too_late_to_know(scene, server))
     }
 
     /// The data that it is promoted with came too late to be known when the order left: the leader had not read that it
@@ -82,9 +79,8 @@ impl Replaced {
         let Some((replaced, ordered)) = replaced.zip(ordered) else {
             return false;
         };
-        // What it copied shortly before it was started again: the id that came with an append-only file tells nobody.
-        let unread = (*replaced..replaced + READ_MS).contains(&instance.started_at);
-        if instance.appends && unread {
+        // The process that copied ended before its next INFO, and its files do not say whose data they have.
+        if (*replaced..replaced + READ_MS).contains(&instance.stopped_at) {
             return true;
         }
         let root = |replid: &str| scene.fleet().lineages.root(replid);

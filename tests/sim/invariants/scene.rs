@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_leader::planned_work::PlannedStatus;
-use cfgserver_model::{Address, GroupId, NodeId, Sighting, Term};
+use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
 use crate::redis::{Fleet, Server};
@@ -26,7 +26,9 @@ pub(crate) trait Scene {
     /// Node ids are 1..=nodes.
     fn nodes(&self) -> NodeId;
     fn node(&self, id: NodeId) -> NodeScene;
-    /// What a node sees of an instance.
+    /// The replies of an instance that have reached a node.
+    fn received(&self, node: NodeId, group: GroupId, address: Address) -> Received;
+    /// What a node shows of an instance. Only for the rules whose subject is that: votes, and what `status` reports.
     fn sighting(&self, node: NodeId, group: GroupId, address: Address) -> Option<Sighting>;
     /// When a node last thought that an instance is down; `None` also where that is not recorded.
     fn judged_down_at(&self, node: NodeId, group: GroupId, address: Address) -> Option<u64>;
@@ -61,6 +63,17 @@ pub(crate) trait Scene {
         let fleet = self.fleet();
         fleet.at(address).map(|index| &fleet.servers[index])
     }
+}
+
+/// The last replies of an instance to one node.
+#[derive(Clone, Default)]
+pub(crate) struct Received {
+    /// When the last reply to PING arrived.
+    pub(crate) pong_at: Option<u64>,
+    /// The last INFO, and when it arrived.
+    pub(crate) info: Option<(u64, Arc<InstanceInfo>)>,
+    /// The node is connected, and no PING is unanswered.
+    pub(crate) is_answering: bool,
 }
 
 /// A node at one moment.
@@ -110,4 +123,10 @@ pub(crate) struct ProxyScene {
 /// All nodes of a scene.
 pub(crate) fn nodes(scene: &dyn Scene) -> impl Iterator<Item = NodeScene> + '_ {
     (1..=scene.nodes()).map(|id| scene.node(id))
+}
+
+/// The node that leads, once it has committed in its term.
+pub(crate) fn leader(scene: &dyn Scene) -> Option<NodeId> {
+    let leads = |node: &NodeScene| node.running && node.leads.is_some() && node.leads == scene.led_term();
+    nodes(scene).find(leads).map(|node| node.id)
 }

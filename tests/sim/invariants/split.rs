@@ -11,7 +11,7 @@ use cfgserver_model::pools::SplitStage;
 use cfgserver_model::{Address, GroupId};
 use cfgserver_state::{Command, CommandOutcome, PlannedWorkChange, SplitChange, State};
 
-use super::limits::Limit;
+use super::exemptions::Exemption;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
 use crate::pool::{KEYS, POOL};
@@ -200,16 +200,15 @@ impl Split {
         let server = fleet.at(primary);
         let found = server.and_then(|server| fleet.value(server, key));
         // Another process may have taken its place at that moment.
-        let group = state.group_named(owner).and_then(|group| group.primary_member());
-        let process = group.and_then(|member| member.run_id.clone());
-        let is_other = server
-            .map(|server| &fleet.servers[server])
-            .is_some_and(|server| server.home.is_none() || process.is_some_and(|known| known != server.run_id()));
+        let is_other = server.is_some_and(|server| server != written.server && !fleet.servers[server].was_in_sync);
         // An operator may have made it a replica, and clients write to its source.
         let is_demoted = server
             .map(|server| &fleet.servers[server])
             .is_some_and(|server| server.follows.is_some() && !server.ordered_to_follow);
-        if found == Some(written.value) || is_other || Limit::DemotedByHand.applies(scene, is_demoted) {
+        if found == Some(written.value)
+            || Exemption::Race.applies(scene, is_other)
+            || Exemption::ByHand.applies(scene, is_demoted)
+        {
             return Ok(());
         }
         Err(format!(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_failover::planner::Order;
 use cfgserver_model::GroupId;
 
-use super::limits::Limit;
+use super::exemptions::Exemption;
 use super::replaced::Replaced;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -52,12 +52,17 @@ impl Invariant for Synced {
                 let instance = &fleet.servers[*server];
                 let origins = self.origins.get(group);
                 let is_own = |who| origins.is_none_or(|own| own.contains(&fleet.origin_of_data(who)));
-                // What clients wrote to a member that restarted empty is the best data once all other keys are gone.
+                if !instance.is_primary() || is_own(*server) {
+                    return Ok(());
+                }
+                // A member that restarted empty and was written to has another disk. Redis before 4 shows nobody whose data it has.
                 let is_all_gone = || (0..fleet.servers.len()).all(|who| !is_own(who) || fleet.keys(who) == 0);
-                let is_foreign = !is_own(*server)
-                    && (fleet.descends_from_first_data(*server) || !Limit::OnlyNewKeys.applies(scene, is_all_gone()));
-                let is_race = self.replaced.too_late_to_know(scene, *server);
-                if instance.is_primary() && is_foreign && !is_race && !instance.version.starts_with('2') {
+                let has_new_keys = !fleet.descends_from_first_data(*server) && is_all_gone();
+                // `foreign` judges whether an unrelated server could have been recognised.
+                let looks_alike = instance.is_stranger || has_new_keys || instance.version.starts_with('2');
+                if !Exemption::Lookalike.applies(scene, looks_alike)
+                    && !Exemption::Race.applies(scene, self.replaced.too_late_to_know(scene, *server))
+                {
                     return Err(format!(
                         "{} has other data than the group and was promoted",
                         instance.name

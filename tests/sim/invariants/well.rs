@@ -1,29 +1,66 @@
 //! Liveness. When the faults are over and an instance with recent data runs, the group has one primary, all its replicas follow that one,
 //! and all nodes agree. `chain` and `paused` check that clients know it and may write.
 
-use cfgserver_model::{Address, AutoFailover, Group, GroupMode, IdentityPolicy, Timestamp};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::{Address, AutoFailover, Group, GroupId, GroupMode, IdentityPolicy, Timestamp};
 use cfgserver_state::{Regions, State};
 
-use super::limits::{KNOWN_MS, Limit};
-use super::{Scene, brake, nodes};
+use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
+use super::identity::{has_data_of_another_group, is_linked_to_outsider, is_reported, shows_other_files};
+use super::{Invariant, Scene, brake, nodes};
+use crate::fact::Fact;
 use crate::redis::{Index, Replica, Server};
 
 /// Data is recent if it lacks the writes of no more than this time, and its replica was connected until this long before the primary died.
 const RECENT_MS: u64 = 2_000;
 
-pub(super) fn all_is_well(scene: &dyn Scene) -> Result<(), String> {
-    let state = scene.state();
-    let leaders = nodes(scene).filter(|node| node.leads.is_some()).count();
-    if leaders != 1 {
-        return Err(format!("{leaders} nodes lead"));
+#[derive(Default)]
+pub(super) struct Well {
+    /// When the nodes listed the members that the world did not begin with.
+    listed_at: BTreeMap<(GroupId, Address), u64>,
+}
+
+impl Invariant for Well {
+    fn name(&self) -> &'static str {
+        "every group recovers"
     }
-    for node in nodes(scene).filter(|node| node.member) {
-        if !node.caught_up || node.state.revision() != state.revision() {
-            return Err(format!("node {} is behind", node.id));
+
+    fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        if let Fact::Committed { before, after, .. } = fact {
+            scene.judges(self.name());
+            for group in after.groups() {
+                let known = before.group(group.id);
+                let is_new = |address: &&Address| known.is_none_or(|known| !known.members.contains_key(address));
+                let new = group.members.keys().filter(is_new);
+                self.listed_at
+                    .extend(new.map(|address| ((group.id, *address), scene.now())));
+            }
         }
+        Ok(())
     }
-    let mut groups = state.groups();
-    groups.try_for_each(|group| group_is_well(scene, group).map_err(|why| format!("{}: {why}", group.name)))
+
+    fn well(&self, scene: &dyn Scene) -> Result<(), String> {
+        let state = scene.state();
+        let leaders = nodes(scene).filter(|node| node.leads.is_some()).count();
+        if leaders != 1 {
+            return Err(format!("{leaders} nodes lead"));
+        }
+        for node in nodes(scene).filter(|node| node.member) {
+            if !node.caught_up || node.state.revision() != state.revision() {
+                return Err(format!("node {} is behind", node.id));
+            }
+        }
+        let is_managed = |group: &&Arc<Group>| {
+            group.config.mode != GroupMode::Observe && group.config.automatic != AutoFailover::Off
+        };
+        let mut groups = state.groups().filter(is_managed);
+        groups.try_for_each(|group| {
+            self.group_is_well(scene, group)
+                .map_err(|why| format!("{}: {why}", group.name))
+        })
+    }
 }
 
 /// The longest that a group may be kept waiting by its own settings and by the brake on flapping. `wall` is the earliest clock of a node.
@@ -34,7 +71,7 @@ pub(crate) fn lawful_wait_ms(scene: &dyn Scene, wall: Timestamp) -> u64 {
         let is_dead = primary.is_some_and(|server| !server.running && server.host.is_none());
         let brake_ms = if is_dead { 0 } else { brake::longest_wait_ms(group) };
         let mut members = group.members.keys().filter_map(|address| scene.server_at(*address));
-        let may_wait = members.any(|server| server.starts > 1 && server.running);
+        let may_wait = members.any(|server| server.starts > 1 && server.running || server.asks_since.is_some());
         let accept_ms = group.config.accept_loss_after_ms.filter(|_| may_wait);
         off_ms + brake_ms + accept_ms.unwrap_or_default()
     };
@@ -48,176 +85,122 @@ fn running_replicas<'a>(scene: &'a dyn Scene, group: &'a Group) -> impl Iterator
     replicas.filter(|(_, who)| scene.fleet().servers[*who].running)
 }
 
-fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
-    if group.config.mode == GroupMode::Observe || group.config.automatic == AutoFailover::Off {
-        return Ok(());
-    }
-    let primary = scene
-        .fleet()
-        .member(group, group.primary)
-        .ok_or("its primary is no instance")?;
-    let instance = &scene.fleet().servers[primary];
-    if Limit::NotVouchedFor.applies(
-        scene,
-        instance.running && !is_vouched_for(group, group.primary, instance),
-    ) || Limit::StrangerAsPrimary.applies(scene, instance.is_stranger)
-    {
-        return Ok(());
-    }
-    let serves = instance.serves(scene.now());
-    if !serves && group.config.quorum as usize > scene.state().electorate().count() {
-        return Ok(());
-    }
-    if group.failover.is_some() {
-        return Err("a failover is open".to_owned());
-    }
-    let is_outsider = |source: Address| {
-        let was_seen = group.members.get(&source).is_some_and(|member| member.run_id.is_some());
-        let is_accepted = |server: &Server| !server.is_stranger && is_vouched_for(group, source, server);
-        !was_seen || !scene.server_at(source).is_none_or(is_accepted)
-    };
-    let has_copied = instance.running && (instance.link_up() || instance.was_overwritten);
-    if Limit::UnknownSource.applies(scene, has_copied && instance.follows.is_some_and(is_outsider)) {
-        return Ok(());
-    }
-    if !serves {
-        let successor = successor(scene, group, primary).map(|who| &scene.fleet().servers[who].name);
-        if Limit::NoRecentCopy.applies(scene, successor.is_none()) {
+impl Well {
+    fn group_is_well(&self, scene: &dyn Scene, group: &Group) -> Result<(), String> {
+        let fleet = scene.fleet();
+        let primary = fleet.member(group, group.primary).ok_or("its primary is no instance")?;
+        let instance = &fleet.servers[primary];
+        if instance.running && self.needs_operator(scene, group, (group.primary, primary), primary) {
             return Ok(());
         }
-        let why = group.abort.as_ref().map(|abort| &abort.replicas);
-        return Err(format!(
-            "{} is no primary, and {successor:?} could be one; passed over: {why:?}",
-            instance.name
-        ));
-    }
-    if instance.address != group.primary {
-        return Err(format!("{} is not at {}", instance.name, group.primary));
-    }
-    if group.outage.is_some() || group.unproven {
-        return Err(format!("{} serves, and the nodes do not say so", instance.name));
-    }
-    for (address, who) in running_replicas(scene, group) {
-        let replica = &scene.fleet().servers[who];
-        let is_ours =
-            !replica.is_stranger && replica.home == instance.home && !has_data_of_another_group(scene, group, who);
-        if is_ours && !follows(scene, group, who, primary) && !needs_operator(scene, group, (address, who), primary) {
-            return Err(format!("{} does not follow {}", replica.name, instance.name));
+        if !instance.serves(scene.now()) {
+            return match self.successor(scene, group, primary) {
+                None => Ok(()),
+                Some(who) => {
+                    let (successor, why) = (
+                        &fleet.servers[who].name,
+                        group.abort.as_ref().map(|abort| &abort.replicas),
+                    );
+                    Err(format!(
+                        "{} is no primary, and {successor} could be one; passed over: {why:?}",
+                        instance.name
+                    ))
+                }
+            };
         }
+        if group.failover.is_some() {
+            return Err("a failover is open".to_owned());
+        }
+        if instance.address != group.primary {
+            return Err(format!("{} is not at {}", instance.name, group.primary));
+        }
+        if group.outage.is_some() || group.unproven {
+            return Err(format!("{} serves, and the nodes do not say so", instance.name));
+        }
+        for (address, who) in running_replicas(scene, group) {
+            if !follows(scene, group, who, primary) && !self.needs_operator(scene, group, (address, who), primary) {
+                return Err(format!("{} does not follow {}", fleet.servers[who].name, instance.name));
+            }
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Whether an instance has copied the primary of another group. The two halves of a split have the same home.
-pub(super) fn has_data_of_another_group(scene: &dyn Scene, group: &Group, who: Index) -> bool {
-    let (state, server) = (scene.state(), &scene.fleet().servers[who]);
-    let others = state.groups().filter(|other| other.id != group.id);
-    let mut primaries = others.filter_map(|other| scene.server_at(other.primary));
-    let has_other_data = primaries.any(|primary| {
-        let has_its_stream = [Some(server.lineage), server.second_lineage].contains(&Some(primary.lineage));
-        has_its_stream && primary.is_primary() && primary.address != server.address
-    });
-    Limit::DataOfAnotherGroup.applies(scene, has_other_data)
-}
-
-/// An instance that has to take over from a primary that does not serve.
-fn successor(scene: &dyn Scene, group: &Group, primary: Index) -> Option<Index> {
-    let (fleet, lost) = (scene.fleet(), &scene.fleet().servers[primary]);
-    let is_copy = |who: Index| fleet.origin_of_data(who) == fleet.origin_of_data(primary) && !fleet.has_nothing(who);
-    let is_recent = |who: Index| {
-        let has_writes = fleet.missed_writes(who, primary).is_none_or(|missed| {
-            let is_empty = fleet.keys(who) == 0 && fleet.keys(primary) > 0;
-            missed.last - missed.first <= RECENT_MS && !is_empty
+    /// An instance that has to take over from a primary that does not serve. Without one, or without a quorum, nothing is promised.
+    fn successor(&self, scene: &dyn Scene, group: &Group, primary: Index) -> Option<Index> {
+        let (fleet, lost) = (scene.fleet(), &scene.fleet().servers[primary]);
+        if group.config.quorum as usize > scene.state().electorate().count() {
+            return None;
+        }
+        let is_copy =
+            |who: Index| fleet.origin_of_data(who) == fleet.origin_of_data(primary) && !fleet.has_nothing(who);
+        let is_recent = |who: Index| {
+            let has_writes = fleet.missed_writes(who, primary).is_none_or(|missed| {
+                let is_empty = fleet.keys(who) == 0 && fleet.keys(primary) > 0;
+                missed.last - missed.first <= RECENT_MS && !is_empty
+            });
+            has_writes && is_copy(who) && fleet.in_sync_at(who) + RECENT_MS >= fleet.in_sync_at(primary)
+        };
+        // Without persistence there is nothing to wait for, unless another replica has kept the data.
+        let is_all_lost =
+            !lost.persists() && !lost.running && running_replicas(scene, group).all(|(_, who)| fleet.keys(who) == 0);
+        let mut replicas = running_replicas(scene, group).filter(|(address, who)| {
+            let server = &fleet.servers[*who];
+            let is_ours = !server.is_stranger && server.home == lost.home && !self.is_unseen(group, *address, server);
+            let is_good = is_ours && server.priority > 0 && (is_recent(*who) || is_all_lost);
+            is_good && !self.needs_operator(scene, group, (*address, *who), primary)
         });
-        has_writes && is_copy(who) && fleet.in_sync_at(who) + RECENT_MS >= fleet.in_sync_at(primary)
-    };
-    // Without persistence there is nothing to wait for, unless another replica has kept the data.
-    let is_all_lost =
-        !lost.persists() && !lost.running && running_replicas(scene, group).all(|(_, who)| fleet.keys(who) == 0);
-    let mut replicas = running_replicas(scene, group).filter(|(address, who)| {
-        let server = &fleet.servers[*who];
-        let is_ours = !server.is_stranger && server.home == lost.home && is_vouched_for(group, *address, server);
-        let was_seen = group.members[address].run_id.is_some();
-        is_ours && was_seen && server.priority > 0 && (is_recent(*who) || is_all_lost)
-    });
-    // A primary that was made a replica, and has kept its data, can have its role back.
-    let was_seen = group.primary_member().is_some_and(|member| member.run_id.is_some());
-    let is_demoted = lost.running && was_seen && !lost.was_overwritten && fleet.keys(primary) > 0;
-    replicas.next().map(|(_, who)| who).or(is_demoted.then_some(primary))
+        // A primary that was made a replica, and has kept its data, can have its role back.
+        let has_its_data = !lost.is_stranger && !lost.was_overwritten && fleet.keys(primary) > 0;
+        let is_demoted = lost.running && has_its_data && !self.listed_at.contains_key(&(group.id, group.primary));
+        replicas.next().map(|(_, who)| who).or(is_demoted.then_some(primary))
+    }
+
+    /// Whether a member stopped replicating so soon after it was listed that the nodes may never have seen it as a replica.
+    fn is_unseen(&self, group: &Group, address: Address, server: &Server) -> bool {
+        let listed_at = self.listed_at.get(&(group.id, address));
+        listed_at.is_some_and(|at| server.replicated_until < at + READ_MS)
+    }
+
+    /// Whether the manual leaves a member to an operator, and `status` shows that.
+    fn needs_operator(
+        &self,
+        scene: &dyn Scene,
+        group: &Group,
+        (address, who): (Address, Index),
+        primary: Index,
+    ) -> bool {
+        let (fleet, state) = (scene.fleet(), scene.state());
+        let server = &fleet.servers[who];
+        let is_abroad = |server: &Server| region(&state, server.address) != region(&state, group.primary);
+        // After RESET, a promotion cannot be told from a restart that lost the role. Nor from a late order, after a clock has jumped.
+        let may_be_promoted = |server: &Server| {
+            let forgets_role = server.no_config_command || server.no_config_file;
+            let is_late = server.was_in_sync && nodes(scene).any(|node| node.skewed);
+            server.is_primary() && (server.promoted_by_hand || forgets_role || is_late)
+        };
+        let is_promoted_abroad =
+            |server: &Server| is_abroad(server) && may_be_promoted(server) && is_reported(scene, group, server.address);
+        let followed = server.follows.and_then(|source| scene.server_at(source));
+        let is_promoted_abroad = is_promoted_abroad(server) || followed.is_some_and(is_promoted_abroad);
+        let stays_empty = fleet.keys(primary) == 0
+            && (fleet.has_nothing(primary) || scene.now() - fleet.changed_at(primary) > KNOWN_MS);
+        let has_only_keys = fleet.keys(who) > 0 && stays_empty && !fleet.servers[primary].was_in_sync;
+        let is_new_process = server.starts > 1 || self.listed_at.contains_key(&(group.id, address));
+        let seems_unrelated = server.is_stranger
+            || server.home != fleet.servers[primary].home
+            || has_data_of_another_group(scene, group, who)
+            || group.config.identity == IdentityPolicy::Strict && is_new_process
+            || self.is_unseen(group, address, server)
+            || is_linked_to_outsider(scene, group, who)
+            || shows_other_files(server);
+        let is_shown = (seems_unrelated || has_only_keys) && is_reported(scene, group, address);
+        Exemption::OperatorsCase.applies(scene, is_promoted_abroad || is_shown)
+    }
 }
 
-/// With `identity strict`, only the processes that an operator has accepted are members.
-pub(super) fn is_vouched_for(group: &Group, address: Address, instance: &Server) -> bool {
-    let accepted = group.members.get(&address).and_then(|member| member.run_id.as_ref());
-    group.config.identity == IdentityPolicy::Open || accepted == Some(&instance.run_id())
-}
-
-/// Whether the manual leaves a member to an operator.
-fn needs_operator(scene: &dyn Scene, group: &Group, (address, who): (Address, Index), primary: Index) -> bool {
-    let (fleet, state) = (scene.fleet(), scene.state());
-    let server = &fleet.servers[who];
-    let followed = server.follows.and_then(|source| scene.server_at(source));
-    let is_abroad = |server: &Server| region(&state, server.address) != region(&state, group.primary);
-    // After RESET, a promotion cannot be told from a restart that lost the role. Nor from a late order, after a clock has jumped.
-    let may_be_promoted = |server: &Server| {
-        let forgets_role = server.no_config_command || server.no_config_file;
-        let is_late = server.was_in_sync && nodes(scene).any(|node| node.skewed);
-        server.is_primary() && (server.promoted_by_hand || forgets_role || is_late)
-    };
-    let is_promoted_abroad = [Some(server), followed]
-        .into_iter()
-        .flatten()
-        .any(|it| is_abroad(it) && may_be_promoted(it));
-    let began_empty = !fleet.descends_from_first_data(who) || server.starts > 1 && server.second_offset == 0;
-    let is_written = server.is_primary() && (fleet.keys(who) > 0 || server.changes > 0) && began_empty;
-    let is_unknown = server
-        .follows
-        .is_some_and(|source| !group.members.contains_key(&source));
-    let has_copied_others = server.link_up() && server.lineage != fleet.servers[primary].lineage;
-    let stays_empty =
-        fleet.keys(primary) == 0 && (fleet.has_nothing(primary) || scene.now() - fleet.changed_at(primary) > KNOWN_MS);
-    let has_only_keys = fleet.keys(who) > 0 && stays_empty && !fleet.servers[primary].was_in_sync;
-    let recorded = group.members[&address].run_id.as_ref();
-    let missed_a_process = (1..server.starts.saturating_sub(1)).any(|start| Some(&server.run_id_of(start)) == recorded);
-    let is_promoted_unseen = server.promoted_by_hand && recorded != Some(&server.run_id());
-    let was_switched_to = group
-        .switches
-        .iter()
-        .any(|switch| switch.to_run_id.as_ref() == recorded);
-    let has_unseen_history = server.second_lineage.is_some() && server.second_lineage == server.promoted_lineage;
-    let mut followers = fleet
-        .servers
-        .iter()
-        .filter(|other| other.running && other.follows == Some(address));
-    let feeds_outsider = followers.any(|other| !group.members.contains_key(&other.address));
-    let limits = [
-        (Limit::NotVouchedFor, !is_vouched_for(group, address, server)),
-        (Limit::PromotedAbroad, is_promoted_abroad),
-        (
-            Limit::NeverSeenAsReplica,
-            server.is_primary() && group.members[&address].run_id.is_none(),
-        ),
-        (Limit::WrittenBeforeRepair, is_written && !server.was_in_sync),
-        (
-            Limit::UnknownSource,
-            is_unknown && (!server.was_in_sync || has_copied_others),
-        ),
-        (
-            Limit::RestartedUnseen,
-            server.is_primary() && (missed_a_process || is_promoted_unseen),
-        ),
-        (
-            Limit::PromotedUnseen,
-            server.is_primary() && has_unseen_history && !was_switched_to,
-        ),
-        (Limit::UnknownSource, server.is_primary() && feeds_outsider),
-        (
-            Limit::AfterRestore,
-            server.is_primary() && server.starts > 1 && state.header().generation > 0,
-        ),
-        (Limit::OnlyKeys, has_only_keys),
-    ];
-    limits.into_iter().any(|(limit, applies)| limit.applies(scene, applies))
+/// With `identity strict`, a restarted process is a member only once an operator has accepted it.
+pub(super) fn is_accepted(group: &Group, instance: &Server) -> bool {
+    group.config.identity == IdentityPolicy::Open || instance.starts == 1
 }
 
 fn region(state: &State, address: Address) -> Option<&str> {

@@ -12,6 +12,7 @@ use super::Node;
 use crate::core::Core;
 use crate::event::{Event, ProbeAnswer, ProbeLink, Reached};
 use crate::fact::Fact;
+use crate::invariants::Received;
 use crate::redis::{Index, Owner};
 
 type Place = (GroupId, Address);
@@ -25,6 +26,7 @@ pub(super) struct Probe {
     connections: [Option<Connection>; 2],
     /// When the first PING or connection attempt since the last reply to a PING left the node.
     asked_at: Option<u64>,
+    received: Received,
     /// When it wants its next turn, and when it is woken.
     wake_at: u64,
     woken_at: Option<u64>,
@@ -139,9 +141,13 @@ impl Probe {
                 connection.info_free_at = at;
                 core.push(at, Event::InfoAsked(link));
             }
-            ProbeRequest::SavePoints if !core.fleet.servers[server].no_config_command => {
-                let points = if core.fleet.servers[server].saves { "3600 1" } else { "" };
-                core.after(core.settings.delay_ms.1, link.answered(ProbeAnswer::SavePoints(points)));
+            ProbeRequest::SavePoints | ProbeRequest::Dir => {
+                let name = if request == ProbeRequest::Dir { "dir" } else { "save" };
+                let reply = core.fleet.config_get(server, name);
+                core.after(
+                    core.settings.delay_ms.1,
+                    link.answered(ProbeAnswer::Setting(request, reply)),
+                );
             }
             // Nothing here depends on the answers to the others.
             _ => {}
@@ -167,6 +173,7 @@ impl Node {
             real: None,
             connections: [None; 2],
             asked_at: None,
+            received: Received::default(),
             wake_at: at,
             woken_at: None,
         };
@@ -237,31 +244,37 @@ impl Node {
         attempt: u64,
         answer: ProbeAnswer,
     ) {
-        let probe = self.probes.get((id, address));
-        let Some(slot) = probe.and_then(|probe| probe.find(|known| known.attempt == attempt)) else {
+        let Some(probe) = self.probes.get((id, address)) else {
+            return;
+        };
+        let Some(slot) = probe.find(|known| known.attempt == attempt) else {
             return;
         };
         let reply = match answer {
-            ProbeAnswer::Info(info) => return self.probe_turn(core, (id, address), ProbeEvent::Informed(slot, info)),
-            ProbeAnswer::SavePoints(points) => {
-                let reply = Reply::Array(vec![Reply::bulk("save"), Reply::bulk(points)]);
-                return self.probe_turn(
-                    core,
-                    (id, address),
-                    ProbeEvent::Answered(slot, ProbeRequest::SavePoints, &reply),
-                );
+            ProbeAnswer::Info(info) => {
+                probe.received.info = Some((core.now, info.clone()));
+                return self.probe_turn(core, (id, address), ProbeEvent::Informed(slot, info));
+            }
+            ProbeAnswer::Setting(request, reply) => {
+                return self.probe_turn(core, (id, address), ProbeEvent::Answered(slot, request, &reply));
             }
             ProbeAnswer::Ping(PingReply::Busy) => Reply::error("LOADING Redis is loading the dataset in memory"),
             ProbeAnswer::Ping(_) => Reply::Simple("PONG".into()),
         };
-        if let Some(probe) = self.probes.get((id, address)) {
-            probe.asked_at = None;
-        }
+        (probe.asked_at, probe.received.pong_at) = (None, Some(core.now));
         self.probe_turn(
             core,
             (id, address),
             ProbeEvent::Answered(slot, ProbeRequest::Ping, &reply),
         );
+    }
+
+    pub(crate) fn received(&self, group: GroupId, address: Address) -> Option<Received> {
+        let probe = self.probes.groups.get(&group)?.probes.get(&address)?;
+        Some(Received {
+            is_answering: probe.asked_at.is_none() && probe.find(|known| known.end.is_some()).is_some(),
+            ..probe.received.clone()
+        })
     }
 
     /// An instance closed a connection of this node.

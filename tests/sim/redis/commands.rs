@@ -175,6 +175,12 @@ impl Fleet {
     }
 
     /// CONFIG GET of one name.
+    /// The reply to a probe's `CONFIG GET`.
+    pub(crate) fn config_get(&self, who: Index, name: &str) -> RedisReply {
+        let refusal = self.refusal(who, &["CONFIG".to_owned()], self.now);
+        refusal.unwrap_or_else(|| self.setting(who, name))
+    }
+
     fn setting(&self, who: Index, name: &str) -> RedisReply {
         let server = &self.servers[who];
         let appends = if server.appends { "yes" } else { "no" };
@@ -182,6 +188,7 @@ impl Fleet {
             "save" if server.saves => "3600 1",
             "save" => "",
             "appendonly" => appends,
+            "dir" => &server.files.dir,
             "min-slaves-to-write" | "maxmemory" | "timeout" => "0",
             "min-slaves-max-lag" => "10",
             "repl-backlog-size" => "1073741824",

@@ -78,7 +78,7 @@ impl Fleet {
         let replica_offset = if is_replica { self.offset_shown(who, now) } else { 0 };
         let down_ms = if is_replica && !server.link_up() {
             server
-                .link_lost_at
+                .disconnected_at
                 .map(|lost_at| now.saturating_sub(lost_at) / 1_000 * 1_000)
         } else {
             Some(0)
@@ -90,12 +90,13 @@ impl Fleet {
             LoadedKeys::AtLeast(_) => LoadedKeys::AtLeast(keys.saturating_sub(changes)),
             loaded => loaded,
         };
+        let silent_ms = self.silent_s(who, now).unwrap_or_default() * 1_000;
         let mut offsets = self.copies(who).map(|(other, ..)| self.offset(other, now));
         let same = info.primary_offset == offset
             && info.replica_offset == replica_offset
             && info.primary_link_down_ms == down_ms
             && (info.keys, info.volatile_keys, info.loaded) == (keys, volatile_keys, loaded)
-            && info.uptime_s == uptime_s
+            && (info.uptime_s, info.primary_silent_ms, info.unsaved_changes) == (uptime_s, silent_ms, changes)
             && info.replicas.iter().all(|line| offsets.next() == Some(line.offset));
         if !same {
             let info = Arc::make_mut(&mut info);
@@ -103,7 +104,7 @@ impl Fleet {
             info.replica_offset = replica_offset;
             info.primary_link_down_ms = down_ms;
             (info.keys, info.volatile_keys, info.loaded) = (keys, volatile_keys, loaded);
-            info.uptime_s = uptime_s;
+            (info.uptime_s, info.primary_silent_ms, info.unsaved_changes) = (uptime_s, silent_ms, changes);
             for (line, (other, ..)) in info.replicas.iter_mut().zip(self.copies(who)) {
                 line.offset = self.offset(other, now);
             }

@@ -13,11 +13,12 @@ impl Fleet {
         let uptime = now.saturating_sub(server.started_at) / 1_000;
         _ = write!(
             text,
-            "# Server\r\nredis_version:{}\r\nrun_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{uptime}\r\n\r\n\
+            "# Server\r\nredis_version:{}\r\nrun_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{uptime}\r\nconfig_file:{}\r\n\r\n\
              # Persistence\r\nloading:{}\r\naof_enabled:{}\r\n",
             server.version,
             server.run_id().as_str(),
             server.address.port,
+            server.config_file(),
             u8::from(loading),
             u8::from(server.appends),
         );
@@ -72,6 +73,14 @@ impl Fleet {
         (keys, keys.count().abs_diff(server.loaded_keys).max(server.changes))
     }
 
+    /// For how many whole seconds a replica has received nothing; `None` without a link.
+    pub(super) fn silent_s(&self, who: Index, now: u64) -> Option<u64> {
+        match self.servers[who].replica {
+            Replica::Up { stalled, .. } => Some(stalled.map_or(0, |since| (now - since) / 1_000)),
+            _ => None,
+        }
+    }
+
     fn replica_lines(&self, who: Index, now: u64, text: &mut String) {
         let server = &self.servers[who];
         let Some(primary) = server.follows else { return };
@@ -85,12 +94,12 @@ impl Fleet {
             self.host_text(primary),
             primary.port,
             if up { "up" } else { "down" },
-            if up { 1 } else { -1 },
+            self.silent_s(who, now).map_or(-1, |seconds| seconds as i64),
             u8::from(syncing),
         );
         if !up {
             let down_s = server
-                .link_lost_at
+                .disconnected_at
                 .map_or(-1, |lost_at| (now.saturating_sub(lost_at) / 1_000) as i64);
             _ = write!(text, "master_link_down_since_seconds:{down_s}\r\n");
         }

@@ -3,10 +3,10 @@
 use cfgserver_model::Address;
 
 use super::ledger::Content;
-use super::{Fleet, Index, Replica};
+use super::{Files, Fleet, Index, Replica};
 
-/// Far more than a group ever has. Without a history, nothing else tells an unrelated server from a member.
-const STRANGER_KEYS: u64 = 100_000;
+/// The sizes of unrelated servers. Groups begin with ten keys.
+const STRANGER_KEYS: [u64; 5] = [1, 8, 10, 700, 100_000];
 
 impl Fleet {
     /// The process ends.
@@ -45,7 +45,18 @@ impl Fleet {
         let server = &mut self.servers[who];
         if server.saves && !server.appends && !server.running {
             server.offset = server.offset.saturating_sub(bytes).max(server.offset.min(2));
+            // A snapshot from before a promotion has the id of that time.
+            let streams = self.lineages.ancestry((server.lineage, server.offset + 1));
+            let reaching = streams.take_while(|(_, offset)| *offset > server.offset).last();
+            server.lineage = reaching.map_or(server.lineage, |(stream, _)| stream);
         }
+    }
+
+    /// A stopped instance loses its disk.
+    pub(crate) fn erase(&mut self, who: Index) {
+        let fresh = self.lineages.fresh();
+        let server = &mut self.servers[who];
+        (server.lineage, server.offset, server.last_full_sync) = (fresh, 0, None);
     }
 
     /// A new process begins, with what its configuration file and its disk say.
@@ -69,13 +80,13 @@ impl Fleet {
             self.ledger.set(fresh, Content { offset, at: now, keys });
         }
         let server = &mut self.servers[who];
-        (server.running, server.has_run) = (true, true);
+        (server.running, server.has_run, server.asks_since) = (true, true, None);
         (server.found_file, server.loaded_lineage) = (keeps_data, lineage);
         (server.was_in_sync, server.changes) = (false, 0);
         server.starts += 1;
         server.started_at = now;
         server.follows = server.saved_follows;
-        server.link_lost_at = None;
+        (server.link_lost_at, server.disconnected_at) = (None, None);
         server.written.clear();
         server.loading_until = now + 1;
         if keeps_data {
@@ -117,11 +128,21 @@ impl Fleet {
             }
             None => {
                 // Unrelated streams are not equally long.
-                let data = self.new_data_set(STRANGER_KEYS);
+                let data = self.new_data_set(STRANGER_KEYS[(self.now % 5) as usize]);
                 (data, 500_000 * u64::from(data), None)
             }
         };
+        let own = Files::of(&format!("application-{}", self.now));
         let server = &mut self.servers[who];
+        // Not drawn: the stories of most seeds stay as they are.
+        server.files = match self.now % 4 {
+            0 => Files::packaged(),
+            1 => Files {
+                dir: own.dir,
+                ..Files::packaged()
+            },
+            _ => own,
+        };
         (server.lineage, server.second_lineage, server.offset) = (lineage, None, offset);
         (server.last_full_sync, server.has_run) = (Some((lineage, offset)), false);
         (server.home, server.is_stranger, server.saved_follows) = (home, true, follows);

@@ -89,6 +89,9 @@ impl Fleet {
 
     /// What it has now is what it has: a link is lost, or a role changes.
     pub(super) fn freeze(&mut self, who: Index, now: u64) {
+        if self.servers[who].link_up() {
+            self.servers[who].replicated_until = now;
+        }
         self.servers[who].in_sync_at = self.in_sync_at(who);
         self.servers[who].offset = self.offset(who, now);
         self.servers[who].written.clear();
@@ -98,7 +101,7 @@ impl Fleet {
         self.freeze(who, now);
         let server = &mut self.servers[who];
         if server.link_up() {
-            server.link_lost_at = Some(now);
+            (server.link_lost_at, server.disconnected_at) = (Some(now), Some(now));
         }
         if matches!(server.replica, Replica::Loading { .. }) {
             // Half a copy is worth nothing.
@@ -299,7 +302,6 @@ impl Fleet {
             had_keys: self.keys(who) > 0,
             source_has_keys: !self.has_nothing(self.origin(from)),
             last_copies: self.last_copies(who),
-            showed_position: !self.servers[who].place_lost && !self.servers[who].version.starts_with('2'),
             ordered: self.servers[who].ordered_to_follow,
         };
         self.overwritten.push(overwritten);
@@ -359,7 +361,7 @@ impl Fleet {
         let (lineage, offset) = (self.servers[who].lineage, self.servers[who].offset);
         let branch = self.lineages.branch(lineage, offset);
         let server = &mut self.servers[who];
-        server.follows = None;
+        (server.follows, server.disconnected_at) = (None, None);
         server.was_overwritten = false;
         server.ordered_to_follow = false;
         server.replica = Replica::Down;
@@ -367,7 +369,7 @@ impl Fleet {
         server.generation += 1;
         server.second_lineage = Some(lineage);
         server.second_offset = offset;
-        (server.lineage, server.promoted_lineage) = (branch, Some(branch));
+        server.lineage = branch;
         server.written.clear();
         server.place_lost = false;
         self.pass_on(who, branch);

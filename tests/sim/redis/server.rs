@@ -17,6 +17,7 @@ pub(crate) struct Server {
     pub(crate) host: Option<String>,
     /// An unrelated server has taken the address, and still has its own data.
     pub(crate) is_stranger: bool,
+    pub(crate) files: Files,
     /// A process has been started with the data that it has now.
     pub(crate) has_run: bool,
     /// The group whose data it is meant to hold; `None`: a stranger at a reused address.
@@ -24,6 +25,8 @@ pub(crate) struct Server {
     pub(crate) version: &'static str,
     pub(crate) host_up: bool,
     pub(crate) running: bool,
+    /// Since when its parent, `cfgserver run`, has been asking for its role.
+    pub(crate) asks_since: Option<u64>,
     /// Counts its processes.
     pub(crate) starts: u32,
     pub(crate) started_at: u64,
@@ -42,12 +45,13 @@ pub(crate) struct Server {
     pub(crate) ordered_to_follow: bool,
     /// It is a primary because somebody said so, and not cfgserver.
     pub(crate) promoted_by_hand: bool,
-    /// The stream that its last promotion began.
-    pub(crate) promoted_lineage: Option<u32>,
     pub(crate) replica: Replica,
     /// Raised with each change of its replication: what was planned before is void.
     pub(crate) generation: u32,
+    /// Since when it has not had the link that it should have.
     pub(crate) link_lost_at: Option<u64>,
+    /// When this process last lost a link that was up, as INFO shows it. A promotion clears it.
+    pub(crate) disconnected_at: Option<u64>,
     pub(crate) lag_ms: u64,
     pub(crate) sync_ms: u64,
     pub(crate) load_ms: u64,
@@ -63,6 +67,8 @@ pub(crate) struct Server {
     pub(crate) was_overwritten: bool,
     /// See [`Fleet::in_sync_at`](super::Fleet::in_sync_at).
     pub(super) in_sync_at: u64,
+    /// When a process at this address last lost its link as a replica.
+    pub(crate) replicated_until: u64,
     /// This process has loaded a file, or written one with a full copy.
     pub(crate) found_file: bool,
     /// Which stream it has, and how much of it; while a link is up it has more.
@@ -92,6 +98,27 @@ pub(crate) struct Server {
     pub(crate) keeps: Option<Keeping>,
     /// What CONFIG SET has changed.
     pub(crate) settings: BTreeMap<String, String>,
+}
+
+/// Where an instance has its configuration and its data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Files {
+    pub(crate) config_file: String,
+    pub(crate) dir: String,
+}
+
+impl Files {
+    /// The paths with which every member begins.
+    pub(crate) fn packaged() -> Self {
+        Self::of("redis")
+    }
+
+    pub(crate) fn of(application: &str) -> Self {
+        Self {
+            config_file: format!("/etc/{application}/redis.conf"),
+            dir: format!("/var/lib/{application}"),
+        }
+    }
 }
 
 /// Its link to the instance that it follows.
@@ -145,11 +172,13 @@ impl Server {
             first_address: address,
             host: None,
             is_stranger: false,
+            files: Files::packaged(),
             has_run: true,
             home,
             version: "7.0.15",
             host_up: true,
             running: true,
+            asks_since: None,
             starts: 1,
             started_at: 0,
             stopped_at: 0,
@@ -163,10 +192,10 @@ impl Server {
             saved_follows: None,
             ordered_to_follow: false,
             promoted_by_hand: false,
-            promoted_lineage: None,
             replica: Replica::Down,
             generation: 0,
             link_lost_at: None,
+            disconnected_at: None,
             lag_ms: 1,
             sync_ms: 200,
             load_ms: 20,
@@ -176,6 +205,7 @@ impl Server {
             was_in_sync: true,
             was_overwritten: false,
             in_sync_at: 0,
+            replicated_until: 0,
             lineage,
             second_lineage: None,
             loaded_lineage: lineage,
@@ -207,6 +237,15 @@ impl Server {
             std::net::IpAddr::V6(_) => 0,
         };
         RunId::new(format!("{ip:08x}{:08x}{start:024x}", self.address.port))
+    }
+
+    /// The value of `config_file` in INFO.
+    pub(crate) fn config_file(&self) -> &str {
+        if self.no_config_file {
+            ""
+        } else {
+            &self.files.config_file
+        }
     }
 
     /// It takes connections and answers, sooner or later.

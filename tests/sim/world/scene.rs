@@ -9,7 +9,7 @@ use cfgserver_state::{Entry, State};
 use super::group_name;
 use crate::clients::Clients;
 use crate::core::Core;
-use crate::invariants::{Listener, NodeScene, ProxyScene, Scene};
+use crate::invariants::{Listener, NodeScene, ProxyScene, Received, Scene};
 use crate::node::Node;
 use crate::redis::Fleet;
 
@@ -71,6 +71,10 @@ impl Scene for Stage<'_> {
 
     fn sighting(&self, node: NodeId, group: GroupId, address: Address) -> Option<Sighting> {
         self.at(node).seen.0.get(&group)?.get(&address).cloned()
+    }
+
+    fn received(&self, node: NodeId, group: GroupId, address: Address) -> Received {
+        self.at(node).received(group, address).unwrap_or_default()
     }
 
     fn judged_down_at(&self, node: NodeId, group: GroupId, address: Address) -> Option<u64> {

@@ -1,11 +1,13 @@
 //! The world before its first event: instances, and what the cluster knows of them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use cfgserver_leader::fleet::{FleetPlanInput, InstancePlanInfo, plan};
 use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstances};
 use cfgserver_model::{
-    Address, ClusterId, FailoverRegion, GroupMode, GroupName, HostName, IdentityPolicy, Lineage, NodeRole, Setting,
+    Address, ClusterId, FailoverRegion, GroupMode, GroupName, HostName, IdentityPolicy, InstanceFiles, Lineage,
+    NodeRole, Setting,
 };
 use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, ReplicatedMember, SharedSetting, State};
 
@@ -293,6 +295,12 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
                 old: None,
                 promoted: false,
                 ephemeral: false,
+                files: (!server.no_config_command).then(|| {
+                    Arc::new(InstanceFiles {
+                        config_file: (!server.no_config_file).then(|| server.config_file().into()),
+                        dir: server.files.dir.as_str().into(),
+                    })
+                }),
             };
             (server.address, info)
         })

@@ -210,8 +210,7 @@ def host_lost_during_full_sync(d: Deployment) -> None:
     primary.pause()
 
 
-@story(TradeOff("An empty server that clients write to may be an unrelated one at a reused address, and cfgserver never overwrites that. "
-                "It stays quarantined until an operator attaches it.", extra_primaries=1))
+@story()
 def health_check_on_blank_replica(d: Deployment) -> None:
     """A replica restarts without data and without `replicaof`, and a health check writes a key to it."""
     _, replica = d.start(config=NO_PERSISTENCE)
@@ -222,8 +221,7 @@ def health_check_on_blank_replica(d: Deployment) -> None:
     replica.start()
 
 
-@story(TradeOff("A replica of an unknown server, with data that shows no replication history, may be unrelated too. "
-                "It stays quarantined until an operator attaches it.", detached_replicas=1))
+@story()
 def outdated_replicaof(d: Deployment) -> None:
     """A replica restarts with its AOF and a `replicaof` that names a server that no longer exists."""
     _, replica = d.start(config=AOF, static_config=True)

@@ -177,8 +177,10 @@ class Deployment:
         self.clients.append(Client(lambda: instance.port, lambda _: [command], lambda _number, _replies: None, interval_s=0.5))
 
     def reuse_address(self, instance: Instance, keys: int) -> None:
-        """Starts the empty server of another application at the address of a dead instance. Its keys arrive a little later."""
-        instance.erase_disk()
+        """Starts the empty server of another application, with a folder and a file of its own, at the address of a dead instance.
+
+        Its keys arrive a little later."""
+        instance.folder = instance.folder.with_name(f"unrelated-{instance.port}")
         instance.config = list(RDB)
         instance.start()
         self.sleep(2)

@@ -33,6 +33,9 @@ pub struct GroupStatus {
     pub cannot_fail_over: String,
     /// Issues that an operator should correct.
     pub warnings: Vec<String>,
+    /// What the nodes cannot tell, and need not be corrected.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// The pool servers that this group backs.
     pub servers: Vec<ServerRow>,
     /// Its instances, the primary first.
@@ -155,6 +158,7 @@ impl GroupStatus {
                 .into_iter()
                 .chain(warnings(group, electorate, sources.sightings))
                 .collect(),
+            notes: unproven_restart(group, seen.get(&group.primary)).into_iter().collect(),
             servers: servers.collect(),
             instances: instance_rows(sources, group, &seen, &selection, |_| true),
             isolated_primary: isolated(seen.get(&group.primary)),
@@ -163,6 +167,19 @@ impl GroupStatus {
             explained: None,
         }
     }
+}
+
+/// Describes a primary that this node saw restart from files without a replication position.
+fn unproven_restart(group: &Group, primary: Option<&Sighting>) -> Option<String> {
+    let (seen, info) = primary.and_then(|seen| Some((seen, seen.last_info.as_deref()?)))?;
+    let started_at = seen
+        .last_info_at?
+        .minus(info.uptime_s.saturating_add(1).saturating_mul(1_000));
+    let is_restarted = started_at > seen.watched_since && !group.histories.is_empty();
+    let is_silent = info.role == Role::Primary && info.fork_position().is_none() && !info.loaded_nothing();
+    (is_restarted && is_silent).then(|| {
+        "the primary has restarted, and Redis does not show whether its files had every write: it stays, as under Sentinel".to_owned()
+    })
 }
 
 /// Returns rows for the group's instances that match `is_wanted`, primary first.

@@ -191,8 +191,12 @@ async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -
         let kept = kept.map_or_else(String::new, |(keeper, file)| {
             format!(", saved by keeper {keeper} in {file}")
         });
+        let instances = match instance == primary {
+            true => instance,
+            false => format!("{instance} -> {primary}"),
+        };
         say_sanitized(&format!(
-            "{date} {time}  {group}: {instance} -> {primary}: {}{saved_on}{kept}\n",
+            "{date} {time}  {group}: {instances}: {}{saved_on}{kept}\n",
             loss(report)
         ));
         if options.group.is_none() {

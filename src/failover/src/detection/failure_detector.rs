@@ -444,6 +444,11 @@ impl FailureDetector {
         self.ok_at
     }
 
+    /// Returns when the first PING or connection attempt without an acceptable reply was made.
+    pub fn unanswered_since(&self) -> Option<Instant> {
+        self.silence.map(|silence| silence.from)
+    }
+
     pub fn role_since(&self) -> Instant {
         self.role_since
     }

@@ -47,6 +47,7 @@ pub enum InfoError {
 #[derive(Default)]
 struct RawInfoFields {
     run_id: Option<RunId>,
+    config_file: Option<Arc<str>>,
     port: Option<u16>,
     process_id: Option<u64>,
     redis_version: String,
@@ -63,6 +64,7 @@ struct RawInfoFields {
     primary_port: u16,
     primary_link_up: bool,
     primary_link_down_s: Option<i64>,
+    primary_silent_s: u64,
     sync_in_progress: bool,
     sync_total: Option<i64>,
     sync_read: Option<i64>,
@@ -110,6 +112,7 @@ impl RawInfoFields {
     fn take(&mut self, key: &str, value: &str) {
         match key {
             "run_id" => self.run_id = identifier(value).map(RunId::new),
+            "config_file" => self.config_file = (!value.is_empty()).then(|| truncate(value, TEXT_BYTES_MAX).into()),
             "tcp_port" => self.port = value.parse().ok(),
             "process_id" => self.process_id = value.parse().ok(),
             "redis_version" => self.redis_version = short(value),
@@ -125,6 +128,7 @@ impl RawInfoFields {
             "master_port" => self.primary_port = value.parse().unwrap_or_default(),
             "master_link_status" => self.primary_link_up = value == "up",
             "master_link_down_since_seconds" => self.primary_link_down_s = value.parse().ok(),
+            "master_last_io_seconds_ago" => self.primary_silent_s = number(value),
             "master_sync_in_progress" => self.sync_in_progress = value == "1",
             "master_sync_total_bytes" => self.sync_total = value.parse().ok(),
             "master_sync_read_bytes" => self.sync_read = value.parse().ok(),
@@ -218,6 +222,7 @@ impl RawInfoFields {
         };
         Ok(InstanceInfo {
             run_id,
+            config_file: self.config_file,
             release: match self.valkey_version.as_str() {
                 "" => ServerRelease::redis(self.redis_version),
                 _ => ServerRelease::valkey(self.valkey_version),
@@ -234,6 +239,7 @@ impl RawInfoFields {
             primary_port: self.primary_port,
             primary_link_up: self.primary_link_up,
             primary_link_down_ms,
+            primary_silent_ms: self.primary_silent_s.saturating_mul(1_000),
             sync_in_progress: self.sync_in_progress,
             sync_progress: copied([self.sync_total, self.sync_read, self.sync_left]),
             loaded_percent: self.loaded_percent.filter(|_| self.loading),
@@ -243,6 +249,7 @@ impl RawInfoFields {
             keys: self.keys,
             volatile_keys: self.volatile_keys,
             loaded,
+            unsaved_changes: self.unsaved_changes.unwrap_or_default(),
             aof,
             evicted_keys: self.evicted_keys,
             clients: self.clients,

@@ -66,6 +66,26 @@ pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> 
     }
 }
 
+/// Detects the one member that an operator has promoted since the primary was lost, and returns the command to adopt it.
+pub(super) fn promoted_by_hand(builder: &PlanBuilder<'_>) -> Option<Command> {
+    let group = builder.group;
+    let served_at = builder.sighting(group.primary)?.continuity.served_at;
+    let is_promoted = |(address, member): &(&Address, &Member)| {
+        let promoted_at = builder.sighting(**address).and_then(|seen| seen.continuity.promoted_at);
+        // The order of an aborted failover may have taken effect late, and failovers stay in their region.
+        let may_be_ordered = group
+            .given_up
+            .get(*address)
+            .is_some_and(|at| Some(builder.instant_of(*at)) >= served_at);
+        let is_near = !builder.input.fleet.are_apart(group.primary, **address);
+        promoted_at > served_at && !may_be_ordered && is_near && as_master(builder, **address, member).is_some()
+    };
+    match Vec::from_iter(group.replicas().filter(is_promoted)).as_slice() {
+        [(only, _)] => adopt(builder, **only),
+        _ => None,
+    }
+}
+
 /// Returns the command to adopt a switch, if enough nodes reach the new master.
 pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
     if !enough_reach(builder, address) {

@@ -15,9 +15,9 @@ use cfgserver_model::{Address, CollectMap, InstanceInfo, Member, ReplicationPosi
 use cfgserver_state::Command;
 
 use crate::planner::adopt::{adopt, as_master};
-use crate::planner::data::estimate::SIMULTANEOUS_MS;
+use crate::planner::data::freshness::SIMULTANEOUS_MS;
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{foreign_evidence, related, same_replid, was_primary};
+use crate::planner::safety::identity::{related, same_replid, was_primary};
 
 /// A member with its latest INFO.
 type ObservedMember<'a> = (Address, &'a Member, Arc<InstanceInfo>);
@@ -139,7 +139,7 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, in
     let is_known = |source| group.members.contains_key(&source) || was_primary(group, source) || has_master(source);
     let got_nothing = info.primary_link_down_ms.is_none() && !info.primary_link_up && !info.sync_in_progress;
     let has_place = info.replica_offset > InstanceInfo::NO_OFFSET;
-    let is_ours = member.quarantine.is_none() && foreign_evidence(group, elsewhere, address, member, info).is_none();
+    let is_ours = member.quarantine.is_none() && !builder.identify(address, member, info).is_unrelated();
     got_nothing && has_place && is_ours && info.primary.is_some_and(is_known)
 }
 

@@ -1,7 +1,7 @@
 //! Selection of the replica to promote.
 
 pub(super) mod eligibility;
-mod home;
+pub(super) mod home;
 pub(super) mod joining;
 pub(super) mod leading;
 pub(super) mod local_candidates;

@@ -4,14 +4,13 @@
 //! |---|---|---|---|
 //! | `Current` | yes | yes | yes |
 //! | `Recent`, `Incomplete` | no | yes | yes |
-//! | `Uncertain` | no | after the [wait](waiting) | yes |
+//! | `Behind`, `Unverified`, `Uncertain` | no | after the [wait](waiting) | yes |
 //! | `Empty` | no | after the wait, unless the keys still exist somewhere | yes |
 //! | `Stale`, `Unproven` | no | no | yes |
 //!
-//! Run ids, replication ids, offsets and eviction counters are evidence. All heuristics and
-//! thresholds are in [`estimate`].
+//! Only run ids, replication ids, offsets and times are evidence. Key counts are compared in [`missing_keys`] alone.
 
-pub(super) mod estimate;
+pub(super) mod age;
 pub(super) mod freshness;
 pub(super) mod marks;
 pub(super) mod missing_keys;
@@ -20,9 +19,7 @@ pub(super) mod missing_keys;
 mod tests;
 pub(super) mod waiting;
 
-use std::collections::BTreeMap;
-
-use cfgserver_model::{Address, InstanceInfo, KeyCount, Lineage, Member, Role, Sighting};
+use cfgserver_model::{Address, InstanceInfo, Lineage, Member, Role};
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{related, same_replid, synced_foreign_data};
@@ -40,13 +37,17 @@ pub(super) struct ObservedReplica<'a> {
 /// The quality of a member's data, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DataGrade {
-    /// In sync, or was until shortly before the primary was lost.
+    /// In sync, or was until the primary was lost.
     Current,
-    /// Like `Current`, but the member has restarted or begun a full resync since.
+    /// Lacks no known write, but has restarted, disconnected or begun a full resync.
     Recent,
     /// The member has evicted or lost some keys.
     Incomplete,
-    /// Restarted with data that is not known to be recent.
+    /// Known to lack the last writes.
+    Behind,
+    /// A copy of a process of the primary that no node saw, and that may have restarted with less.
+    Unverified,
+    /// Restarted with data of unknown age.
     Uncertain,
     /// Known to lack a long stretch of writes.
     Stale,
@@ -67,27 +68,32 @@ pub(super) fn grade_data(
         let missing = missing_keys::missing(builder, replica.address, replica.info);
         return Ok(missing.map_or(DataGrade::Current, |_| DataGrade::Incomplete));
     }
+    if purpose == SelectionPurpose::Emptied && freshness::loaded_stale_sync_file(builder, replica) {
+        return Err(Ineligible::StaleSyncFile);
+    }
     let Some((grade, why)) = objection(builder, purpose, replica) else {
         return Ok(DataGrade::Current);
     };
     match grade {
         _ if purpose.accepts_old_data() => Ok(grade),
         _ if purpose.has_healthy_primary() => Err(why),
-        DataGrade::Current | DataGrade::Recent | DataGrade::Incomplete => Ok(grade),
-        DataGrade::Uncertain | DataGrade::Empty => waiting::check(builder, replica, grade, why).map(|()| grade),
-        DataGrade::Stale | DataGrade::Unproven => Err(why),
+        DataGrade::Unproven => Err(why),
+        // The primary has nothing, so any of the group's keys are more.
+        _ if purpose == SelectionPurpose::Emptied && replica.info.keys > 0 => Ok(grade),
+        DataGrade::Stale => Err(why),
+        DataGrade::Empty if waiting::do_keys_exist(builder, replica) => Err(why),
+        _ => Ok(grade),
     }
 }
 
 /// Returns the worst problem with a member's data, and the resulting grade.
-fn objection(
+pub(super) fn objection(
     builder: &PlanBuilder<'_>,
     purpose: SelectionPurpose,
     replica: ObservedReplica<'_>,
 ) -> Option<(DataGrade, Ineligible)> {
     let missing = missing_keys::missing(builder, replica.address, replica.info).map(|missing| {
-        let is_most = estimate::is_far_fewer(missing.actual, missing.expected);
-        let grade = if is_most {
+        let grade = if missing.is_most() {
             DataGrade::Empty
         } else {
             DataGrade::Incomplete
@@ -95,6 +101,7 @@ fn objection(
         (grade, Ineligible::MissingKeys(missing))
     });
     let copy = match check_copy(builder, replica) {
+        Ok(()) if is_unverified(builder, replica.info) => Some((DataGrade::Unverified, Ineligible::Unverified)),
         Ok(()) => None,
         Err(Ineligible::Empty) => {
             let why = freshness::staleness(builder, purpose, replica).or(missing);
@@ -157,18 +164,14 @@ fn has_former_history(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -
     waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
 }
 
-/// Returns the members' recent key counts in one replication stream.
-pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, replid: &str) -> Vec<KeyCount> {
-    let counts = sightings
-        .values()
-        .flat_map(|seen| seen.offset_history.key_counts(replid));
-    counts.copied().collect()
-}
-
-/// Returns the members' recent key counts in the recorded primary's replication stream.
-pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
-    let stream = builder.group.primary_lineage();
-    stream.map_or_else(Vec::new, |stream| key_counts(builder.input.sightings, &stream.replid))
+/// Whether a replica has copied a history that neither the record nor the primary shows.
+fn is_unverified(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
+    let (group, its) = (builder.group, info.lineage.as_ref());
+    let is_shown = builder
+        .info(group.primary)
+        .is_some_and(|(primary, _)| related(primary.lineage.as_ref(), its));
+    let has_ids = its.is_some() && group.primary_lineage().is_some();
+    has_ids && freshness::has_replicated(info) && !group.shares_history_with(info) && !is_shown
 }
 
 /// Whether the replica has all that the primary was last seen to have, even if that is nothing.

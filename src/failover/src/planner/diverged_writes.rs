@@ -2,10 +2,11 @@
 //! exist only on that instance.
 
 use cfgserver_model::{
-    Address, Fork, Group, InstanceInfo, Relation, ReplicationPosition, Revision, Switch, Timelines, Timestamp,
+    Address, Fork, Group, InstanceInfo, LostWrites, Relation, ReplicationPosition, Revision, Switch, Timelines,
+    Timestamp, WriteLoss,
 };
 
-use crate::planner::data::estimate::LONG_AGO_MS;
+use crate::planner::data::freshness::LONG_AGO_MS;
 use crate::planner::data::missing_keys::PING_BYTES;
 use crate::planner::safety::identity::same_replid;
 
@@ -19,15 +20,6 @@ pub struct DivergedWrites {
     pub from: Result<Fork, &'static str>,
     /// The switch that left them behind.
     pub switch: Option<Revision>,
-}
-
-impl DivergedWrites {
-    /// Whether this switch's lost writes were already recorded: the instance has since been a
-    /// replica, and has restarted.
-    pub fn is_settled(&self, group: &Group, address: Address) -> bool {
-        let known = group.lost.as_ref().filter(|known| known.instance == address);
-        self.from.is_err() && self.switch.is_some() && known.is_some_and(|known| known.switch == self.switch)
-    }
 }
 
 /// Returns the writes that exist only on a stray master. `primary` is the committed primary's INFO.
@@ -129,20 +121,88 @@ fn was_passed_on(group: &Group, fork: &Fork) -> bool {
     since.peek().is_some() && since.all(|id| forks().any(|left| left.replid == *id))
 }
 
+/// Whether the primary has every write of the history `replid`: it is the primary's own, or ended with a switchover.
+pub fn is_passed_on(group: &Group, replid: &str) -> bool {
+    let is_lossless = |switch: &Switch| {
+        let fork = switch
+            .fork
+            .as_ref()
+            .filter(|fork| *fork.replid == *replid && switch.from_run_id.is_none());
+        fork.is_some_and(|fork| effective_fork(group, fork, None).as_ref() == Some(fork))
+    };
+    group
+        .primary_lineage()
+        .is_some_and(|present| *present.replid == *replid)
+        || group.switches.iter().any(is_lossless)
+}
+
+/// Returns the report on writes that a replica may have and the primary lacks, unless the last report covers them. `streamed` is the
+/// history that the replica had before it restarted without a position.
+pub fn surplus_report(
+    group: &Group,
+    (address, own): (Address, &InstanceInfo),
+    streamed: Option<&str>,
+    primary: Option<&InstanceInfo>,
+    wall: Timestamp,
+) -> Option<LostWrites> {
+    let ReplicaSurplus { switch, bytes } = surplus_of_replica(group, own, primary)?;
+    if bytes.is_none()
+        && own.data_offset() <= InstanceInfo::NO_OFFSET
+        && streamed.is_some_and(|id| is_passed_on(group, id))
+    {
+        return None;
+    }
+    // The report about a former primary or its keeper covers these writes, and says more.
+    let last = group
+        .switches
+        .last()
+        .filter(|_| bytes.is_none())
+        .map(|last| last.revision);
+    let is_covered = group.lost.as_ref().is_some_and(|known| {
+        let is_of_former = |switch: &Switch| Some(switch.revision) == known.switch && switch.from == known.instance;
+        known.switch.is_some()
+            && known.switch == switch.or(last)
+            && (known.loss.is_possible() || group.switches.iter().any(is_of_former))
+    });
+    let why = match bytes {
+        Some(_) => "it was a replica with more than the new primary",
+        None => "it was a replica with a history that the primary may lack",
+    };
+    (!is_covered).then(|| LostWrites {
+        instance: address,
+        at: wall,
+        loss: WriteLoss::Unknown {
+            why: why.into(),
+            bytes_max: bytes,
+        },
+        saved: None,
+        kept: None,
+        switch,
+        run_id: Some(own.run_id.clone()),
+    })
+}
+
 /// Writes that a replica may have received from a former primary and that the current primary
 /// lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaSurplus {
+struct ReplicaSurplus {
     /// The switch that left them behind.
-    pub switch: Option<Revision>,
+    switch: Option<Revision>,
     /// Their size in the replication stream; `None` if the fork point is unknown.
-    pub bytes: Option<u64>,
+    bytes: Option<u64>,
 }
 
-/// Returns the writes that a replica has and the primary lacks; `None` if there are none, or its
-/// INFO shows no position in the group's history.
-pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<ReplicaSurplus> {
-    let (end, present) = own.position().zip(group.primary_lineage())?;
+/// Returns the writes that a replica has or may have, and the primary lacks.
+fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<ReplicaSurplus> {
+    let Some((end, present)) = own.position().zip(group.primary_lineage()) else {
+        // Redis before 4.0 shows no fork. Only an automatic failover has compared the offsets, after the last write.
+        let left = group
+            .switches
+            .last()
+            .filter(|last| !last.automatic && own.primary == Some(last.from))?;
+        let switch = Some(left.revision);
+        return (own.keys > 0 && own.run_id.is_real()).then_some(ReplicaSurplus { switch, bytes: None });
+    };
     if own.keys == 0 || end.replid == present.replid {
         return None;
     }
@@ -162,7 +222,7 @@ pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&In
             Relation::Unknown => None,
         });
     // Servers without run ids show no forks at all.
-    let may_have_some = own.run_id.is_real() && end.offset > InstanceInfo::NO_OFFSET;
+    let may_have_some = own.run_id.is_real();
     // No write is as short as one PING, but many are as long as two or three.
     let has_some = bytes.map_or(may_have_some, |bytes| bytes > PING_BYTES);
     let switch = switch.map(|switch| switch.revision);
@@ -320,7 +380,7 @@ mod tests {
         assert_eq!(surplus(switch(), "first", 114), None, "one PING");
         assert_eq!(surplus(switch(), "first", 128), Some((Some(5), Some(28))), "SET a bc");
         assert_eq!(surplus(switch(), "second", 600), None, "its INFO is newer");
-        assert_eq!(surplus(switch(), "from an append-only file", 0), None);
+        assert_eq!(surplus(switch(), "from an append-only file", 0), Some((None, None)));
     }
 
     #[test]

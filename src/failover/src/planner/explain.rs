@@ -262,8 +262,13 @@ fn lost_writes(input: &PlannerInput<'_>, known: &LostWrites) -> String {
         let (loss, instance) = (format_loss(&known.loss), known.instance);
         return format!("{instance}: {loss}, saved by keeper {} in {}", kept.keeper, kept.file);
     }
+    let what = if known.instance == input.group.primary {
+        "lost data"
+    } else {
+        "became a replica"
+    };
     format!(
-        "{} became a replica {since} ago: {}{saved}",
+        "{} {what} {since} ago: {}{saved}",
         known.instance,
         format_loss(&known.loss)
     )

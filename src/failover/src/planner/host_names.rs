@@ -17,7 +17,7 @@ mod moves;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, DurationMs, Group, Host, HostName, InstanceInfo, Instant, Member, RunId};
+use cfgserver_model::{Address, DataDir, DurationMs, Group, Host, HostName, InstanceInfo, Instant, Member, RunId};
 use cfgserver_state::Command;
 pub(super) use listed::claim_listed;
 pub use moves::AddressHolder;
@@ -78,6 +78,8 @@ pub struct ResolvedHost {
     pub ips: Vec<IpAddr>,
     /// The instance at the first address, if the member is recorded at none of them, or the host is an IP address.
     pub instance: Option<(Address, InstanceInfo)>,
+    /// The folder of that instance.
+    pub dir: DataDir,
 }
 
 pub(super) fn member_named(group: &Group, host: &Host, port: u16) -> Option<Address> {

@@ -10,7 +10,7 @@ use cfgserver_model::{Address, InstanceInfo, Member, Role};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{foreign_evidence, same_replid};
+use crate::planner::safety::identity::same_replid;
 
 /// Returns the command that records the primary's pre-restart history, taken from the replica with
 /// the highest offset.
@@ -60,8 +60,7 @@ fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member
     let (info, _) = builder.info(address).filter(|_| builder.sees_up(address))?;
     let follows = info.role == Role::Replica && info.primary == Some(group.primary);
     let has_lost_it = !info.primary_link_up && info.primary_link_down_ms.is_some();
-    let is_ours =
-        member.quarantine.is_none() && foreign_evidence(group, builder.input.fleet, address, member, &info).is_none();
+    let is_ours = member.quarantine.is_none() && !builder.identify(address, member, &info).is_unrelated();
     (follows && has_lost_it && is_ours && info.keys > 0 && !info.loading).then_some(info)
 }
 

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Group, GroupId, InstanceInfo, Instant, LinkState, Revision, RunId, Sighting};
+use cfgserver_model::{
+    Address, DataDir, Group, GroupId, InstanceInfo, Instant, LinkState, Member, Revision, RunId, Sighting, Timestamp,
+};
 use cfgserver_state::Command;
 
+use crate::planner::safety::identity::{Identity, identify};
 use crate::planner::safety::order_guard::broken_rule;
 use crate::planner::state::{FailedCandidate, FailoverAttempt, OrderLinkState, SentOrder};
 use crate::planner::{Action, FailoverPlan, Order, OrderLinkError, PlannerInput, PlannerState};
@@ -135,6 +138,28 @@ impl<'a> PlanBuilder<'a> {
     /// Returns an instance's latest INFO and when it was read.
     pub(super) fn info(&self, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
         self.state.latest_info(self.input, address)
+    }
+
+    /// Returns the folder of the process in `info`.
+    pub(super) fn dir(&self, address: Address, info: &InstanceInfo) -> &'a DataDir {
+        self.sighting(address)
+            .map_or(&DataDir::Unknown, |seen| seen.dir_of(info))
+    }
+
+    /// Judges whether the process in `info` is the member at `address`.
+    pub(super) fn identify(&self, address: Address, member: &Member, info: &InstanceInfo) -> Identity {
+        identify(
+            self.group,
+            self.input.fleet,
+            (address, member),
+            info,
+            self.dir(address, info),
+        )
+    }
+
+    /// Converts a time of the log to this node's clock.
+    pub(super) fn instant_of(&self, at: Timestamp) -> Instant {
+        self.now.minus(self.input.times.log.0.saturating_sub(at.0))
     }
 
     /// Schedules the next planning run for `at` at the latest.

@@ -10,7 +10,7 @@ use cfgserver_state::Command;
 use crate::planner::adopt::adopt;
 use crate::planner::later_history;
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{foreign_evidence, related};
+use crate::planner::safety::identity::related;
 
 /// How long a new leader waits for the first INFO of the other instances.
 const OTHERS_SEEN_WITHIN_MS: DurationMs = 3_000;
@@ -24,7 +24,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let Some((info, member)) = builder.info(address).zip(group.primary_member()) else {
         return;
     };
-    let is_foreign = foreign_evidence(group, builder.input.fleet, address, member, &info.0).is_some();
+    let is_foreign = builder.identify(address, member, &info.0).is_unrelated();
     if is_foreign {
         return;
     }
@@ -34,7 +34,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if !is_proven(group, &info.0) {
         return;
     }
-    if let Some(successor) = successor(builder, &info.0) {
+    if let Some(successor) = successor(builder, Some(&info.0)) {
         if let Some(command) = adopt(builder, successor) {
             builder.propose(command);
         }
@@ -61,7 +61,7 @@ fn others_seen(builder: &PlanBuilder<'_>) -> bool {
 
 /// Returns the master that was promoted from this primary's replicas since the backup, if there is
 /// exactly one.
-fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Address> {
+pub(super) fn successor(builder: &PlanBuilder<'_>, primary: Option<&InstanceInfo>) -> Option<Address> {
     let mut replicas = builder.group.replicas();
     let is_successor = |(address, member): &(&Address, &Member)| {
         let info = builder.info(**address).filter(|_| builder.sees_up(**address));
@@ -73,15 +73,27 @@ fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Addres
 
 /// Whether a master has replaced the primary and continues its history. A manually detached replica
 /// does not count: it has no replicas, while the primary still has its own.
-fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo, primary: &InstanceInfo) -> bool {
+fn has_replaced(
+    builder: &PlanBuilder<'_>,
+    member: &Member,
+    info: &InstanceInfo,
+    primary: Option<&InstanceInfo>,
+) -> bool {
     let has_replicas = |info| is_followed(builder.group, info);
     // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
     let recorded = builder.group.primary_lineage().filter(|_| !member.was_restarted(info));
-    let mut own = primary.lineage.iter().chain(recorded).map(|lineage| &lineage.replid);
+    let mut own = primary
+        .and_then(|primary| primary.lineage.as_ref())
+        .into_iter()
+        .chain(recorded)
+        .map(|lineage| &lineage.replid);
     let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_new = !member.promoted && member.quarantine.is_none();
     let is_master = info.role == Role::Primary && !info.loading && info.keys > 0;
-    is_new && is_master && own.any(|own| Some(own) == left) && (has_replicas(info) || !has_replicas(primary))
+    is_new
+        && is_master
+        && own.any(|own| Some(own) == left)
+        && (has_replicas(info) || !primary.is_some_and(has_replicas))
 }
 
 /// Whether members of the group replicate from this instance.

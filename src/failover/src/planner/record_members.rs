@@ -5,19 +5,24 @@
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, AofState, DurationMs, Group, InstanceInfo, Member, ReplicaLine, Role, StaleReason};
-use cfgserver_state::{Command, EVIDENCE_LEVEL};
+use cfgserver_model::{
+    Address, AofState, DataDir, DurationMs, Group, InstanceFiles, InstanceInfo, LoadedKeys, Member, ReplicaLine, Role,
+    StaleReason,
+};
+use cfgserver_state::{Command, EVIDENCE_LEVEL, FILES_LEVEL};
 
 use crate::planner::candidates::selection::PRIORITY_DEFAULT;
-use crate::planner::data::{estimate, freshness, marks, recent_key_counts, waiting};
+use crate::planner::data::{ObservedReplica, freshness, marks, waiting};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{has_opaque_replid, is_source_of, related, same_replid, synced_foreign_data};
+use crate::planner::safety::identity::{
+    Identity, has_foreign_files, has_opaque_replid, is_source_of, related, same_replid, synced_foreign_data,
+};
 use crate::planner::safety::remote_promotion::is_promoted_in_remote_region;
 use crate::planner::safety::returned_primary;
-use crate::planner::safety::unrelated_instance::{Occupant, quarantine_reason};
-use crate::planner::{PlannerInput, host_names, same_process};
+use crate::planner::{PlannerInput, host_names, loss_reports, same_process};
 
 /// INFO polling interval while a new replica is not in sync yet.
 const JOINING_MS: DurationMs = 1_000;
@@ -38,7 +43,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         }
         return;
     }
-    builder.propose(learn(builder, changes));
+    let report = loss_reports::emptied_primary(builder, changes.get(&builder.group.primary));
+    builder.propose(report.unwrap_or_else(|| learn(builder, changes)));
 }
 
 fn learn(builder: &PlanBuilder<'_>, members: BTreeMap<Address, Member>) -> Command {
@@ -139,21 +145,23 @@ fn is_connected_demoted_primary(builder: &PlanBuilder<'_>, address: Address) -> 
 
 /// Derives a member's record from its INFO; `None` while that is unreliable.
 fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, info: &InstanceInfo) -> Option<Member> {
-    if info.loading {
+    if info.loading || *builder.dir(address, info) == DataDir::Pending {
         return None;
     }
-    let quarantine = quarantine_reason(builder.input, address, member, info);
-    if quarantine.is_some() {
-        // The run id is not recorded: the process may belong to another group.
-        let mut member = member.clone();
-        member.quarantine = quarantine;
-        if defects::is_on(Mutation::QuarantinedOnRecord) {
-            member.run_id = Some(info.run_id.clone());
+    match builder.identify(address, member, info) {
+        Identity::Member => {}
+        Identity::Unrelated(why)
+            if member.quarantine.is_some() || !may_have_new_id_of_primary(builder, address, info) =>
+        {
+            // The run id is not recorded: the process may belong to another group.
+            let mut member = member.clone();
+            member.quarantine = Some(why);
+            if defects::is_on(Mutation::QuarantinedOnRecord) {
+                member.run_id = Some(info.run_id.clone());
+            }
+            return Some(member);
         }
-        return Some(member);
-    }
-    if Occupant::of(builder.input, address, member, info).is_undecided() {
-        return None;
+        Identity::Unrelated(_) | Identity::Undecided => return None,
     }
     if address == builder.group.primary {
         return primary_by_info(builder, member, info);
@@ -162,7 +170,11 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
         || returned_primary::is_fully_synced_replica(builder, info)
         // The primary died before this was recorded.
         || freshness::is_complete(builder.group, info)
-        || (member.synced && kept_its_data(builder, member, info));
+        || (member.synced && kept_its_data(builder, ObservedReplica { address, member, info }));
+    // An unrelated server may have no keys yet, and must not make its paths a member's.
+    let follows_group = info
+        .primary
+        .is_some_and(|source| is_source_of(builder.group, builder.input.fleet, source));
     Some(Member {
         run_id: Some(info.run_id.clone()),
         lineage: info.lineage.clone(),
@@ -177,7 +189,27 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
             .or_else(|| marks::stale_mark_of_master(member, info)),
         promoted: is_promoted(builder.input, address, member, info),
         ephemeral: is_ephemeral(builder, address),
+        files: files(builder, address, info)
+            .filter(|_| synced || follows_group)
+            .or_else(|| member.files.clone()),
     })
+}
+
+/// Whether a replica that follows an unknown host name may show an id that the primary has drawn since its last INFO or its record.
+fn may_have_new_id_of_primary(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> bool {
+    let (group, read_at) = (builder.group, builder.info(address).map(|(_, at)| at));
+    let primary = builder.info(group.primary).filter(|_| builder.sees_up(group.primary));
+    let may_be_its = |(primary, at): (Arc<InstanceInfo>, _)| {
+        Some(at) < read_at || related(primary.lineage.as_ref(), info.lineage.as_ref())
+    };
+    info.is_streaming() && info.primary.is_none() && primary.is_some_and(may_be_its)
+}
+
+fn files(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> Option<Arc<InstanceFiles>> {
+    let files = InstanceFiles::of(info, builder.dir(address, info));
+    files
+        .filter(|_| builder.input.fleet.has_level(FILES_LEVEL))
+        .map(Arc::new)
 }
 
 fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
@@ -224,6 +256,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
             old: member.old.filter(|_| is_open),
             promoted: false,
             ephemeral: is_ephemeral(builder, group.primary),
+            files: files(builder, group.primary, info).or_else(|| member.files.clone()),
         });
     }
     // A primary that was restarted as a replica, and has copied no instance since, may have to be reinstated. Any other
@@ -232,7 +265,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
     let copied_nothing = !info.primary_link_up && !info.sync_in_progress;
     let lineage = if as_it_was && copied_nothing {
         &member.lineage
-    } else if restarted_with_its_data(builder, member, info) {
+    } else if loaded_its_files(builder, group.primary, member, info) {
         &info.lineage
     } else {
         return None;
@@ -269,53 +302,31 @@ pub fn in_sync(group: &Group, info: &InstanceInfo) -> bool {
     }
 }
 
-/// Whether a member that was in sync still has that data. A replica keeps it until the RDB of a
-/// full resync has arrived.
-pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> bool {
-    // One in quarantine may have copied a stranger, and its append-only file does not say whose data that is.
-    let had_our_data = member.quarantine.is_none();
-    data_descends(builder.group, member, info) || had_our_data && restarted_with_its_data(builder, member, info)
+/// Whether a member that was in sync still has the group's data. A replica keeps it until the RDB of a full resync has arrived.
+pub(super) fn kept_its_data(
+    builder: &PlanBuilder<'_>,
+    ObservedReplica { address, member, info }: ObservedReplica<'_>,
+) -> bool {
+    // A primary that restarts without a position draws an id for its first replica, and may die before any node has seen it.
+    // One that is a replica itself passes on whatever it has copied.
+    let primary = builder.group.primary;
+    let is_origin = builder
+        .info(primary)
+        .is_none_or(|(primary, _)| primary.role == Role::Primary);
+    let has_copied_primary = freshness::has_replicated(info) && info.primary == Some(primary) && is_origin;
+    // A quarantined instance may have copied an unrelated server, and its files do not say whose data they have.
+    data_descends(builder.group, member, info)
+        || member.quarantine.is_none() && (has_copied_primary || loaded_its_files(builder, address, member, info))
 }
 
-/// Whether a replica was restarted with its own data. Redis stores replication ids only in
-/// snapshots, so a replica that loaded its append-only file has a new id and no offset. The data is
-/// its own as long as it has not resynced since.
-fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> bool {
-    let group = builder.group;
-    if !member.was_restarted(info) {
-        return false;
-    }
-    let ours = |followed| is_source_of(group, builder.input.fleet, followed);
-    // Its first copy may be on its way: until that is there, it has what it had.
-    let is_first_copy = info.primary_link_down_ms.is_none();
-    let has_copied_nothing = !info.primary_link_up && (!info.sync_in_progress || is_first_copy);
-    // A primary may have served before it was made a replica. Any other offset comes from a copy.
-    let has_own_offset = info.role == Role::Replica && Some(member) == group.primary_member();
-    let copied_nothing = has_copied_nothing && (info.replica_offset <= InstanceInfo::NO_OFFSET || has_own_offset);
-    // The key count of a queue passes through zero.
-    let is_own_file = info.aof == AofState::InUse && estimate::resembles(info, &recent_key_counts(builder));
-    let has_data = member.non_empty && info.keys > 0 || is_own_file;
-    // Its configuration may name the primary by a host name that the nodes do not know.
-    let follows_group = info.role == Role::Replica && info.primary.is_none_or(ours);
-    // A static configuration makes it a master at each start.
-    let forgot_its_role = info.role == Role::Primary && info.aof == AofState::InUse;
-    (follows_group || forgot_its_role) && copied_nothing && has_data && !has_id_of_others(builder, member, info)
-}
-
-/// Whether a restarted instance has loaded another instance's data. The replication id that Redis
-/// generates at startup is unique, so an id shared with other instances came with the data.
-fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> bool {
-    let its = info.lineage.as_ref();
-    let is_others = |other: &Member| other.run_id != member.run_id && related(its, other.lineage.as_ref());
-    let is_seen = |address: &Address| {
-        let other = builder.info(*address).map(|(other, _)| other);
-        other.is_some_and(|other| other.run_id != info.run_id && related(its, other.lineage.as_ref()))
+/// Whether a restarted member has loaded its files, and has replicated nothing since. Its replication id may be any.
+fn loaded_its_files(builder: &PlanBuilder<'_>, address: Address, member: &Member, info: &InstanceInfo) -> bool {
+    let has_loaded = match info.loaded {
+        LoadedKeys::Snapshot(keys) | LoadedKeys::AtLeast(keys) => keys > 0,
+        LoadedKeys::Unknown => info.aof == AofState::InUse || info.keys > 0 && info.aof == AofState::Off,
     };
-    let members = &builder.group.members;
-    let was_ours = its.is_some_and(|its| builder.group.histories.contains(&its.replid));
-    !was_ours
-        && !related(its, member.lineage.as_ref())
-        && (members.values().any(is_others) || members.keys().any(is_seen))
+    let are_its_own = !has_foreign_files(builder.group, member, info, builder.dir(address, info));
+    member.was_restarted(info) && has_loaded && are_its_own && !freshness::has_replicated(info)
 }
 
 /// Whether the data still descends from what it was when the member was in sync.

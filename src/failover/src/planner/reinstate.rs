@@ -9,7 +9,7 @@
 use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, RunId};
 
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{foreign_evidence, synced_foreign_data};
+use crate::planner::safety::identity::synced_foreign_data;
 use crate::planner::stages::no_failover::DEMOTED_MS;
 
 /// Maximum age of the INFO used to reinstate a primary.
@@ -59,7 +59,7 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Optio
         return None;
     }
     let member = builder.group.primary_member()?;
-    let foreign = foreign_evidence(builder.group, builder.input.fleet, primary, member, &info).is_some();
+    let foreign = builder.identify(primary, member, &info).is_unrelated();
     let ours = member.quarantine.is_none() && member.synced && !foreign;
     (ours && has_its_data(builder.group, member, &info)).then(|| (primary, info.run_id.clone()))
 }

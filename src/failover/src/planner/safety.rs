@@ -7,4 +7,3 @@ pub(crate) mod remote_promotion;
 pub(super) mod returned_primary;
 pub(super) mod returning_link;
 pub(super) mod sync_source;
-pub(super) mod unrelated_instance;

@@ -13,7 +13,7 @@ use cfgserver_model::{
 };
 use cfgserver_state::Command;
 
-use crate::planner::data::estimate::SIMULTANEOUS_MS;
+use crate::planner::data::freshness::SIMULTANEOUS_MS;
 use crate::planner::host_names::{self, HostLookup, ResolvedHost};
 use crate::planner::safety::returned_primary::SuspectPrimary;
 use crate::planner::stages::no_failover;
@@ -63,6 +63,8 @@ pub struct PlannerState {
     pub(super) back_at: BTreeMap<Address, Option<Instant>>,
     /// Candidates whose promotion failed, and which are excluded for a while.
     pub(super) failed_candidates: BTreeMap<Address, FailedCandidate>,
+    /// The last process of each member whose loss was reported. The group's record keeps only the last report.
+    pub(super) reported: BTreeMap<Address, RunId>,
     /// The last switch, and when this leader first saw it.
     pub(super) switch_known: Option<(Revision, Instant)>,
     pub(super) lookups: BTreeMap<(Host, u16), HostLookup>,
@@ -232,6 +234,10 @@ impl PlannerState {
         // A pause of an instance that has left ends by itself.
         self.paused = self.paused.take().filter(|paused| known(&paused.address));
         self.orders.retain(|address, _| known(address));
+        let lost = input.group.lost.as_ref();
+        self.reported
+            .extend(lost.and_then(|lost| Some((lost.instance, lost.run_id.clone()?))));
+        self.reported.retain(|address, _| known(address));
         self.failed_candidates.retain(|address, _| known(address));
         // A member that has been the primary since is repaired again without a pause.
         let is_replica = |address: &Address| known(address) && *address != input.group.primary;

@@ -25,6 +25,8 @@ pub enum ProbeRequest {
     SentinelList,
     /// `CONFIG GET save`: INFO does not show whether the instance takes snapshots.
     SavePoints,
+    /// `CONFIG GET dir`: tells a restarted member from an unrelated server.
+    Dir,
     /// `SCRIPT KILL`. The reply is ignored; the next `PING` shows the effect.
     ScriptKill,
 }
@@ -81,6 +83,8 @@ pub(super) struct OpenProbeConnection {
     pub(super) hides_sentinels: bool,
     /// When the instance's save points were last requested.
     pub(super) save_points_asked_at: Option<Instant>,
+    /// The folder of the instance's current process was requested.
+    pub(super) has_asked_dir: bool,
 }
 
 impl ConnectionSlot {
@@ -120,6 +124,7 @@ impl OpenProbeConnection {
             ProbeRequest::Ping => self.ping_sent_at = Some(now),
             ProbeRequest::Info => self.infos += 1,
             ProbeRequest::Sentinels => self.counts_sentinels = true,
+            ProbeRequest::Dir => self.has_asked_dir = true,
             ProbeRequest::SavePoints => self.save_points_asked_at = Some(now),
             _ => {}
         }

@@ -100,10 +100,8 @@ mod tests {
     #[test]
     fn what_was_seen_of_a_member_follows_it_over_addresses_without_a_probe() {
         let mut context = GroupContext::new(group(&[]), ProbeLevels::ALL);
-        let seen = Sighting {
-            in_sync_at: Some(Instant(7)),
-            ..Sighting::default()
-        };
+        let mut seen = Sighting::default();
+        seen.continuity.in_sync_at = Some(Instant(7));
         context.transfer_sightings(&[(address(2), address(3))], &BTreeMap::from([(address(2), seen)]));
         context.transfer_sightings(&[(address(3), address(4))], &BTreeMap::new());
         assert_eq!(Vec::from_iter(context.moved.keys()), [&address(4)]);
@@ -112,7 +110,9 @@ mod tests {
         let inherited = |known| {
             let mut probe = SightingBuilder::new(Instant(9));
             probe.inherit(moved, known);
-            probe.take_unpublished().and_then(|(sighting, _)| sighting.in_sync_at)
+            probe
+                .take_unpublished()
+                .and_then(|(sighting, _)| sighting.continuity.in_sync_at)
         };
         assert_eq!(inherited(None), Some(Instant(7)));
         assert_eq!(inherited(moved), None, "each move is inherited once");

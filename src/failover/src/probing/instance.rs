@@ -11,8 +11,8 @@ use std::sync::Arc;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
 use cfgserver_model::{
-    Address, AofState, DurationMs, Event, Group, GroupConfig, GroupMode, InfoLayouts, InstanceInfo, Instant, LinkState,
-    Role, Sighting, Verdict,
+    Address, AofState, DataDir, DurationMs, Event, Group, GroupConfig, GroupMode, InfoLayouts, InstanceInfo, Instant,
+    LinkState, Role, Sighting, Verdict,
 };
 use cfgserver_state::foreign_sentinels::SentinelHello;
 
@@ -202,7 +202,7 @@ impl InstanceProbe {
             ProbeEvent::Answered(slot, request, answer) => self.answered(slot, request, answer, turn),
             ProbeEvent::Informed(slot, info) => {
                 self.note_answer(slot, ProbeRequest::Info, turn.now);
-                self.take_facts(info, &[], turn);
+                self.take_facts(slot, info, &[], turn);
             }
         }
         self.advance(before.as_ref(), turn);
@@ -518,10 +518,8 @@ impl InstanceProbe {
         self.note_answer(slot, request, turn.now);
         match request {
             ProbeRequest::Ping => self.take_ping(slot, answer, turn),
-            ProbeRequest::Info => {
-                self.take_info(answer, turn);
-                self.ask_save_points(slot, turn);
-            }
+            ProbeRequest::Info => self.take_info(slot, answer, turn),
+            ProbeRequest::Dir => self.sighting.dir(DataDir::from_reply(answer)),
             ProbeRequest::Sentinels | ProbeRequest::SentinelList => self.take_sentinels(slot, answer, turn),
             ProbeRequest::SavePoints => self.sighting.save_points(has_save_points(answer)),
             ProbeRequest::Name | ProbeRequest::ScriptKill => {}
@@ -553,10 +551,10 @@ impl InstanceProbe {
         }
     }
 
-    fn take_info(&mut self, answer: &Reply, turn: &mut ProbeTurn<'_>) {
+    fn take_info(&mut self, slot: ConnectionSlot, answer: &Reply, turn: &mut ProbeTurn<'_>) {
         match answer {
             Reply::Bulk(text) => match parse_info(text) {
-                Ok(info) => self.take_facts(Arc::new(info), text, turn),
+                Ok(info) => self.take_facts(slot, Arc::new(info), text, turn),
                 Err(error) => self.miss_info(&error.to_string(), turn),
             },
             // The first answer on a new connection, whatever the request was, and the last one.
@@ -569,14 +567,34 @@ impl InstanceProbe {
         }
     }
 
-    fn take_facts(&mut self, mut info: Arc<InstanceInfo>, text: &[u8], turn: &mut ProbeTurn<'_>) {
+    fn take_facts(&mut self, slot: ConnectionSlot, mut info: Arc<InstanceInfo>, text: &[u8], turn: &mut ProbeTurn<'_>) {
         if info.is_active_replica && self.detector.rules().recorded_role == Role::Primary {
             info = Arc::new(InstanceInfo::clone(&info).as_recorded_primary());
         }
         let seen = self.detector.on_info(&info, turn.now);
+        if self
+            .sighting
+            .last_info()
+            .is_none_or(|known| known.run_id != info.run_id)
+        {
+            self.sighting.dir(DataDir::Pending);
+            if let Some(open) = self.connection(slot).open() {
+                open.has_asked_dir = false;
+            }
+        }
         self.sighting.on_info(info, text, turn.info_layouts, turn.now);
         let events = info_events(&self.context.group, self.address, seen);
         turn.actions.extend(events.map(ProbeAction::Announce));
+        self.ask_save_points(slot, turn);
+        self.ask_dir(slot, turn);
+    }
+
+    /// Requests the folder once per connection until it is known. Older releases refuse the command while they load.
+    fn ask_dir(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
+        let is_wanted = !self.sighting.has_dir() && self.sighting.last_info().is_some_and(|info| !info.loading);
+        if is_wanted && self.connection(slot).open().is_some_and(|open| !open.has_asked_dir) {
+            self.send(slot, ProbeRequest::Dir, turn);
+        }
     }
 
     /// Requests the save points once per connection, and periodically from an instance without any.
@@ -781,7 +799,7 @@ impl InstanceProbe {
             && let Some(open) = self.connection(main).open()
         {
             // Nothing that counts on the connection is lost for a name.
-            open.hides_sentinels = false;
+            (open.hides_sentinels, open.has_asked_dir) = (false, false);
             turn.actions.push(ProbeAction::RenameCommands(main));
             self.ping_at = now;
             self.info_at = now;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, Event, EventKind, Group, InfoLayouts, InstanceInfo, InstanceRef, Instant, LinkState, Role, Sighting,
-    Verdict,
+    Address, DataDir, Event, EventKind, Group, InfoLayouts, InstanceInfo, InstanceRef, Instant, LinkState, Role,
+    Sighting, Verdict,
 };
 
 use crate::detection::{DownCause, FailureDetector, InfoChanges, WriteRefusalDetector};
@@ -38,6 +38,7 @@ struct SignificantFields {
     locked: bool,
     refused: bool,
     has_save_points: Option<bool>,
+    awaits_dir: bool,
     link: LinkState,
     /// Every INFO reply is significant, because offsets decide between candidates.
     facts_at: Option<Instant>,
@@ -64,8 +65,10 @@ impl SightingBuilder {
     /// already `known`.
     pub(super) fn inherit(&mut self, moved: Option<&Arc<Sighting>>, known: Option<&Arc<Sighting>>) {
         if let Some(former) = moved.filter(|moved| !known.is_some_and(|known| Arc::ptr_eq(known, moved))) {
-            (self.sighting.offset_history, self.sighting.in_sync_at) =
-                (former.offset_history.clone(), former.in_sync_at);
+            self.sighting.offset_history = former.offset_history.clone();
+            self.sighting.continuity = former.continuity.moved(&self.sighting.continuity);
+            let was_master = former.last_info.as_ref().is_some_and(|info| info.role == Role::Primary);
+            self.sighting.continuity.streamed.take_if(|_| was_master);
             if self.sighting.link == LinkState::Disconnected {
                 // That INFO is of the member which had the address before.
                 (
@@ -90,6 +93,14 @@ impl SightingBuilder {
 
     pub(super) fn save_points(&mut self, has_save_points: Option<bool>) {
         self.changed |= put(&mut self.sighting.has_save_points, has_save_points);
+    }
+
+    pub(super) fn dir(&mut self, dir: DataDir) {
+        self.changed |= put(&mut self.sighting.dir, dir);
+    }
+
+    pub(super) fn has_dir(&self) -> bool {
+        matches!(self.sighting.dir, DataDir::Known(_))
     }
 
     pub(super) fn is_ephemeral(&self) -> bool {
@@ -162,6 +173,8 @@ impl SightingBuilder {
         if self.sighting.offset_history.needs_sample(&info, now) {
             Arc::make_mut(&mut self.sighting.offset_history).record(&info, now);
         }
+        let before = self.sighting.last_info.as_deref().zip(self.sighting.last_info_at);
+        self.sighting.continuity.on_info(before, &info, now);
         self.sighting.raw_info = Some(layouts.store(text));
         self.sighting.last_info = Some(info);
         self.sighting.last_info_at = Some(now);
@@ -188,8 +201,12 @@ impl SightingBuilder {
         let sighting = &mut self.sighting;
         let script_killed = sighting.script_killed && detector.verdict().is_down();
         let ok_reply_at = detector.ok_at().unwrap_or(sighting.watched_since);
-        if sighting.last_info.as_ref().is_some_and(|info| info.is_streaming()) {
-            sighting.in_sync_at = Some(ok_reply_at);
+        if let Some(info) = &sighting.last_info {
+            let well_until = detector.unanswered_since().unwrap_or(now);
+            sighting.continuity.on_replies(info, detector.ok_at(), well_until);
+        }
+        if sighting.verdict.is_down() && !detector.verdict().is_down() {
+            sighting.continuity.ready_at = now;
         }
         self.changed |= put(&mut sighting.verdict, detector.verdict())
             | put(&mut sighting.rebooting, detector.is_rebooting())
@@ -205,6 +222,7 @@ impl SightingBuilder {
             locked: self.sighting.locked_out,
             refused: self.sighting.refused,
             has_save_points: self.sighting.has_save_points,
+            awaits_dir: self.sighting.dir == DataDir::Pending,
             link: self.sighting.link,
             facts_at: self.sighting.last_info_at,
         }

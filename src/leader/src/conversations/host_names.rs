@@ -5,7 +5,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cfgserver_failover::planner::ResolvedHost;
-use cfgserver_model::{Address, Endpoint, Group, Host, HostName, InstanceConnectInfo, InstanceInfo, RequestedBy};
+use cfgserver_model::resp::request;
+use cfgserver_model::{
+    Address, DataDir, Endpoint, Group, Host, HostName, InstanceConnectInfo, InstanceInfo, RequestedBy,
+};
 use cfgserver_state::State;
 
 use crate::conversations::{LeaderContext, at_once, visits};
@@ -39,7 +42,9 @@ pub async fn locate_host(
         Some(ip) => instance_at(context, group, *ip, port).await,
         None => None,
     };
-    Ok(ResolvedHost { ips, instance: there })
+    let (instance, dir) = there.unzip();
+    let dir = dir.unwrap_or_default();
+    Ok(ResolvedHost { ips, instance, dir })
 }
 
 async fn resolve(context: &dyn LeaderContext, host: &HostName) -> Result<Vec<IpAddr>, String> {
@@ -55,11 +60,17 @@ async fn instance_at(
     group: &Group,
     ip: IpAddr,
     port: u16,
-) -> Option<(Address, InstanceInfo)> {
+) -> Option<((Address, InstanceInfo), DataDir)> {
     let address = Address::new(ip, port).ok()?;
     let login = InstanceConnectInfo::new(address, &group.config);
     // Not on an order connection: opening one would close that of the member that has the address on record.
-    Some((address, visits::fetch_info(context, login).await.ok()?))
+    let asked = vec![request(["INFO"]), request(["CONFIG", "GET", "dir"])];
+    let replies = context.links().ask(login, asked, visits::VISIT_TIMEOUT).await.ok()?;
+    let info = visits::read_info(replies.first()).ok()?;
+    Some((
+        (address, info),
+        replies.get(1).map(DataDir::from_reply).unwrap_or_default(),
+    ))
 }
 
 /// Returns the address of an instance that an operator names: the one recorded in its group, or

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::detection::{count_data_requests, info_number};
-use cfgserver_failover::planner::{ReplicaSurplus, diverged_writes, effective_fork, surplus_of_replica};
+use cfgserver_failover::planner::{diverged_writes, effective_fork, is_passed_on, surplus_report};
 use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
 use cfgserver_model::{
@@ -68,6 +68,9 @@ impl PendingResync<'_> {
         }
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
         let primary = primary.and_then(|sighting| sighting.last_info);
+        let seen = context.sightings().sighting(self.group.id, self.address);
+        let streamed = seen.and_then(|seen| seen.streamed_by(&info).cloned());
+        let has_run_ids = context.state().header().level >= EVIDENCE_LEVEL;
         if info.role == Role::Replica {
             // Its source has all that it has, and is accounted for in its turn. That turn never comes for a keeper, a quarantined
             // member, or one that an operator has pointed at the primary, as may have happened to an unreachable one.
@@ -81,10 +84,12 @@ impl PendingResync<'_> {
                     && info.is_some_and(|info| info.primary != Some(self.group.primary))
             };
             let is_covered = info.primary_link_up && info.primary.is_none_or(is_accounted_later);
-            let surplus = surplus_of_replica(self.group, &info, primary.as_deref());
-            let lost = surplus
-                .filter(|_| !is_covered)
-                .and_then(|surplus| self.surplus_report(surplus));
+            let (own, wall) = ((self.address, &info), context.times().wall);
+            let lost = surplus_report(self.group, own, streamed.as_deref(), primary.as_deref(), wall);
+            let lost = lost.filter(|_| !is_covered).map(|lost| LostWrites {
+                run_id: lost.run_id.filter(|_| has_run_ids),
+                ..lost
+            });
             return (WritePause::NotPaused, lost);
         }
         let own = diverged_writes(
@@ -94,7 +99,12 @@ impl PendingResync<'_> {
             primary.as_deref(),
             context.times().wall,
         );
-        let is_settled = own.is_settled(self.group, self.address);
+        // A restarted master that has taken no write has nothing of its own if it was a replica of this history, or has no keys. The
+        // first return of a former primary is reported all the same: its last writes may be gone.
+        let is_first_return =
+            own.switch.is_some() && self.group.lost.as_ref().is_none_or(|known| known.switch != own.switch);
+        let has_only_copies =
+            streamed.is_some_and(|replid| is_passed_on(self.group, &replid)) || info.keys == 0 && !is_first_return;
         let held = match info.release.supports_write_pause() {
             true => self.hold(connection).await.map_err(|error| {
                 let refused = "it does not hold its writes back";
@@ -128,7 +138,7 @@ impl PendingResync<'_> {
             (Err(why), held) => {
                 let since = Fork::of(info).filter(|_| held.is_ok());
                 match self.read_since_start(why, since.as_ref()).await {
-                    None if is_settled && writes == WritePause::Paused => return (writes, None),
+                    None if has_only_copies && writes == WritePause::Paused => return (writes, None),
                     None => (unknown(why, None), None),
                     Some(found) => found,
                 }
@@ -141,39 +151,9 @@ impl PendingResync<'_> {
             saved,
             kept: None,
             switch: own.switch,
-            run_id: (context.state().header().level >= EVIDENCE_LEVEL).then(|| info.run_id.clone()),
+            run_id: has_run_ids.then(|| info.run_id.clone()),
         };
         (writes, Some(lost))
-    }
-
-    /// Returns the report on data that a replica received and the new primary did not.
-    fn surplus_report(&self, ReplicaSurplus { switch, bytes }: ReplicaSurplus) -> Option<LostWrites> {
-        // The report about a former primary or its keeper covers these writes, and says more.
-        let last = self
-            .group
-            .switches
-            .last()
-            .map(|last| last.revision)
-            .filter(|_| bytes.is_none());
-        let is_covered = |known: &Arc<LostWrites>| {
-            known.switch.is_some() && known.switch == switch.or(last) && known.loss.is_possible()
-        };
-        if self.group.lost.as_ref().is_some_and(is_covered) {
-            return None;
-        }
-        let why = match bytes {
-            Some(_) => "it was a replica with more than the new primary",
-            None => "it was a replica with a history that the primary may lack",
-        };
-        Some(LostWrites {
-            instance: self.address,
-            at: self.fence.context.times().wall,
-            loss: unknown(why, bytes),
-            saved: None,
-            kept: None,
-            switch,
-            run_id: None,
-        })
     }
 
     /// Reports the writes accepted since startup by a process that replaced the one the group knew,

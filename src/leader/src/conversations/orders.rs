@@ -118,7 +118,17 @@ async fn give(
         process: run_id,
         is_desired: &|state, info| {
             let (sightings, wall) = (context.seen(id.group), context.times().wall);
-            is_wanted(state, &sightings, OrderCheckInput { info, wall }, id, (run_id, &order))
+            is_wanted(
+                state,
+                &sightings,
+                OrderCheckInput {
+                    fleet: state,
+                    info,
+                    wall,
+                },
+                id,
+                (run_id, &order),
+            )
         },
         timeout: Fence::ORDER_TIMEOUT,
     };
@@ -252,7 +262,11 @@ mod tests {
         };
         let info = parse_info(b"run_id:a\r\nrole:master\r\n").unwrap();
         let wants = |state: &State, order: &Order| {
-            let read = OrderCheckInput { info: &info, wall };
+            let read = OrderCheckInput {
+                fleet: state,
+                info: &info,
+                wall,
+            };
             is_wanted(state, &BTreeMap::new(), read, id, (&info.run_id, order))
         };
         assert!(wants(&state, &Order::Unpause));

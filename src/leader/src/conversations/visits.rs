@@ -18,7 +18,7 @@ use crate::planned_work::{AccessSetup, StaleReads, Visit, VisitOrder, may_order,
 use crate::rollout::{SettingMismatch, desired_settings};
 
 /// Timeout for connecting, and for INFO.
-const VISIT_TIMEOUT: Duration = Duration::from_millis(1_000);
+pub(super) const VISIT_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// Polls, attaches or detaches a non-member instance, as `visit` specifies. Returns the instance's
 /// INFO.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_failover::planner::{Order, OrderFailure, OrderLinkError};
+use cfgserver_model::StartRole;
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, RunId};
 use cfgserver_state::Command;
 
@@ -68,6 +69,8 @@ pub enum LeaderAction<R> {
     /// Without the lease the reply is [`WriteError::NoLeader`], because another node may have newer
     /// state.
     Refuse { reply: R, why: WriteError },
+    /// Tells an instance its role. Like a refusal this needs the lease, or a former leader could start a second primary.
+    Tell { reply: R, role: StartRole },
 }
 
 /// Identifies one order connection. A later connection to the same instance has a different serial.

@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::{QueryError, VoteTable};
 use cfgserver_failover::planner::{
-    self, Action, FailoverOptions, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost,
+    self, Action, FailoverOptions, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost, StartStep,
     VerdictsByNode, plan_manual_failover,
 };
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, ClockReading, DurationMs, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Revision,
+    Address, ClockReading, DurationMs, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Revision, StartReport,
+    StartRole,
 };
 use cfgserver_state::{Command, Rejection, State};
 
@@ -262,7 +263,28 @@ impl<R> LeaderEngine<R> {
         memory: &PlannerState,
         now: Instant,
     ) -> (FailoverPlan, Option<FailoverRequest<R>>) {
-        while let Some(request) = self.next_request(input.group.id) {
+        while let Some(mut request) = self.next_request(input.group.id) {
+            let role = match request
+                .start
+                .as_ref()
+                .map(|report| planner::plan_start(input, memory, report, now))
+            {
+                None => None,
+                Some(StartStep::Reply(role)) => Some(role),
+                Some(StartStep::RefreshInfo) => {
+                    self.actions.push(LeaderAction::RefreshInfo(input.group.id));
+                    Some(StartRole::wait("the leader is querying the replicas"))
+                }
+                Some(StartStep::FailOver(to)) => {
+                    (request.options.to, request.options.allow_old_data) = (Some(to), true);
+                    None
+                }
+            };
+            if let Some(role) = role {
+                self.actions
+                    .extend(request.reply.map(|reply| LeaderAction::Tell { reply, role }));
+                continue;
+            }
             match plan_manual_failover(input, memory, request.options, now) {
                 Ok(actions) => {
                     let plan = FailoverPlan {
@@ -393,6 +415,7 @@ impl<R> LeaderEngine<R> {
         }
         let Some(FailoverRequest {
             options,
+            start,
             reply: Some(reply),
         }) = proposal.request
         else {
@@ -404,7 +427,7 @@ impl<R> LeaderEngine<R> {
             Some(result) => self.actions.push(LeaderAction::Answer { reply, result }),
             None => {
                 let reply = Some(reply);
-                let request = FailoverRequest { options, reply };
+                let request = FailoverRequest { options, start, reply };
                 self.requests.entry(id).or_default().push_front(request);
             }
         }
@@ -449,11 +472,20 @@ impl<R> LeaderEngine<R> {
 impl<R> LeaderEngine<R> {
     /// Queues a `SENTINEL FAILOVER` request. `group` is `None` if no group has the requested name.
     pub fn failover(&mut self, group: Option<GroupId>, options: FailoverOptions, reply: R) {
+        self.enqueue(group, options, None, reply);
+    }
+
+    /// Handles `CFG START`: tells an instance its role, or replaces a primary that would start with less data than a replica has.
+    pub fn start_instance(&mut self, group: Option<GroupId>, report: StartReport, reply: R) {
+        self.enqueue(group, FailoverOptions::default(), Some(report), reply);
+    }
+
+    fn enqueue(&mut self, group: Option<GroupId>, options: FailoverOptions, start: Option<StartReport>, reply: R) {
         let Some(id) = group else {
             return self.refuse(reply, WriteError::NoSuchGroup);
         };
         let reply = Some(reply);
-        let request = FailoverRequest { options, reply };
+        let request = FailoverRequest { options, start, reply };
         self.requests.entry(id).or_default().push_back(request);
         self.dirty.insert(id);
     }
@@ -564,7 +596,11 @@ impl<R> LeaderEngine<R> {
             twin,
             allow_old_data: false,
         };
-        let request = FailoverRequest { options, reply: None };
+        let request = FailoverRequest {
+            options,
+            start: None,
+            reply: None,
+        };
         self.requests.entry(group).or_default().push_back(request);
         self.dirty.insert(group);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_failover::planner::{FailoverOptions, FailoverRefusal};
-use cfgserver_model::Address;
+use cfgserver_model::{Address, StartReport};
 use cfgserver_state::Rejection;
 
 use crate::messages::{WriteError, WriteReply};
@@ -13,6 +13,8 @@ use crate::messages::{WriteError, WriteReply};
 #[derive(Debug)]
 pub(super) struct FailoverRequest<R> {
     pub(super) options: FailoverOptions,
+    /// Set if an instance asks for its role. The planner then decides whether there is a failover, and its options.
+    pub(super) start: Option<StartReport>,
     /// The handle for replying to the operator; `None` if planned work made the request.
     pub(super) reply: Option<R>,
 }

@@ -87,6 +87,7 @@ impl Leader {
                 LeaderAction::RefreshInfo(group) => self.shared.board.request_info(group),
                 LeaderAction::Answer { reply, result } => reply.send(result),
                 LeaderAction::Refuse { reply, why } => self.refuse(reply, why),
+                LeaderAction::Tell { reply, role } => self.reply_as_leader(reply, WriteReply::document(&role)),
             }
         }
     }
@@ -106,8 +107,12 @@ impl Leader {
     /// Rejects a request. Without the lease the error is `NoLeader` instead, because another node
     /// may have newer state.
     pub(super) fn refuse(&self, reply: OperatorResponder, why: WriteError) {
+        self.reply_as_leader(reply, Err(why));
+    }
+
+    fn reply_as_leader(&self, reply: OperatorResponder, result: Result<WriteReply, WriteError>) {
         let holds = self.shared.proposals.holds_lease();
-        reply.send(Err(if holds { why } else { WriteError::NoLeader }));
+        reply.send(if holds { result } else { Err(WriteError::NoLeader) });
     }
 
     fn propose(&self, group: &Group, command: Command) {

@@ -201,6 +201,9 @@ impl Leader {
                 self.refuse(reply, WriteError::Refused(why));
             }
             OperatorRequestKind::Failover(options) => self.engine.failover(group.map(|group| group.id), options, reply),
+            OperatorRequestKind::Start(report) => {
+                self.engine.start_instance(group.map(|group| group.id), report, reply)
+            }
             OperatorRequestKind::Explain => match group {
                 Some(group) => self.explain(group, reply),
                 None => self.refuse(reply, WriteError::NoSuchGroup),

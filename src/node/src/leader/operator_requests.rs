@@ -13,6 +13,7 @@ use cfgserver_leader::leadership::ResetRequest;
 use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_leader::rollout::SettingsQuery;
+use cfgserver_model::StartReport;
 use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy};
 use cfgserver_raft::consensus::{LeaderApi, PreflightFuture, WriteFuture};
 use cfgserver_redis_cluster::MissingReport;
@@ -39,6 +40,8 @@ pub(super) struct OperatorRequest {
 pub(super) enum OperatorRequestKind {
     /// `SENTINEL FAILOVER`: answered when the failover's first log entry commits.
     Failover(FailoverOptions),
+    /// `CFG START`: answered with the next plan of the group.
+    Start(StartReport),
     /// `CFG EXPLAIN`: answered immediately.
     Explain,
     /// `CFG CHANGES RESUME`: lets the next planned move start without waiting.
@@ -113,6 +116,10 @@ impl LeaderApi for LeaderRequestHandler {
                 None => ask(&asks, name, OperatorRequestKind::Failover(wish), by).await,
             }
         })
+    }
+
+    fn start_instance(&self, name: GroupName, report: StartReport, by: RequestedBy) -> WriteFuture {
+        self.ask(name, OperatorRequestKind::Start(report), by)
     }
 
     fn explain(&self, name: GroupName) -> WriteFuture {

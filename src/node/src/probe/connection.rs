@@ -67,6 +67,7 @@ impl Connection {
             // Where many clients subscribe the list is long: only Sentinels are kept of it.
             ProbeRequest::SentinelList => link.queue_list(&request(["CLIENT", "LIST", "TYPE", "pubsub"]), is_sentinel),
             ProbeRequest::SavePoints => link.queue(&request(["CONFIG", "GET", "save"])),
+            ProbeRequest::Dir => link.queue(&request(["CONFIG", "GET", "dir"])),
             ProbeRequest::ScriptKill => link.queue(&request(["SCRIPT", "KILL"])),
         }
     }

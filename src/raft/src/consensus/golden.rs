@@ -327,6 +327,19 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
             "transfer leader",
             Write::Admin(AdminRequest::TransferLeader { to: Some(2) }),
         ),
+        (
+            "start",
+            Write::Start {
+                name: name("orders"),
+                report: Box::new(cfgserver_model::StartReport {
+                    host: "orders-0".to_owned(),
+                    port: 6379,
+                    ips: vec![[10, 0, 0, 1].into()],
+                    saved_ms: Some(5),
+                    waited_ms: 200,
+                }),
+            },
+        ),
         ("explain", Write::Explain { name: name("orders") }),
         ("apply a fleet file", Write::Fleet(Box::new(fleet::request()))),
         (

@@ -9,6 +9,7 @@ use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_leader::rollout::SettingsQuery;
+use cfgserver_model::StartReport;
 use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy, Term};
 use cfgserver_state::Command;
 use cfgserver_state::keepers::KeeperRequest;
@@ -25,6 +26,8 @@ pub type PreflightFuture = Pin<Box<dyn Future<Output = Result<(), WriteError>> +
 pub trait LeaderApi: Send + Sync {
     /// Handles `SENTINEL FAILOVER`.
     fn failover(&self, name: GroupName, wish: FailoverOptions, by: RequestedBy) -> WriteFuture;
+    /// Handles `CFG START`.
+    fn start_instance(&self, name: GroupName, report: StartReport, by: RequestedBy) -> WriteFuture;
     /// Handles `CFG EXPLAIN`.
     fn explain(&self, name: GroupName) -> WriteFuture;
     /// Handles `SENTINEL RESET` for the groups that match `pattern`.

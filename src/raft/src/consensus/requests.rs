@@ -13,7 +13,7 @@ use cfgserver_leader::messages::{AdminRequest, Write};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::{GroupName, RedisClusterConfig, RequestedBy, Revision, settings};
 use cfgserver_relay::JoinedAction;
-use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, Command, FLUSH_LEVEL};
+use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, Command, FILES_LEVEL, FLUSH_LEVEL};
 
 use super::leader_api::{LeaderApi, WriteFuture};
 use crate::peers::LinkPurpose;
@@ -126,6 +126,10 @@ impl<'a> RequestRow<'a> {
             Write::Explain { name } => {
                 let handler = service(|leader, _| leader.explain(name.clone()));
                 row(1, Normal, Forward, Allowed, handler)
+            }
+            Write::Start { name, report } => {
+                let handler = service(|leader, by| leader.start_instance(name.clone(), report.as_ref().clone(), by));
+                row(FILES_LEVEL, Normal, Forward, Allowed, handler)
             }
             Write::Proxies(request) => {
                 let handler = service(|leader, _| leader.proxies(request.as_ref().clone()));

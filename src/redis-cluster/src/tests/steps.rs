@@ -259,11 +259,7 @@ fn a_lost_majority_comes_back_with_as_few_takeovers_as_possible() {
 /// The primary of shard 1 has had 1,000 keys, and restarts with so many.
 fn restart_with(bench: &mut MockCluster, keys: u64) {
     (bench.info(1).keys, bench.info(4).keys) = (1_000, 1_000);
-    // The single key that it had at first is long ago.
-    for _ in 0..200 {
-        bench.info(1).primary_offset += 14;
-        bench.advance(10_000);
-    }
+    bench.advance(10_000);
     let info = bench.info(1);
     (info.run_id, info.keys, info.loaded) = (RunId::new("new"), keys, LoadedKeys::Snapshot(keys));
     bench.info(4).keys = keys;
@@ -274,13 +270,12 @@ const RESTARTS: &[ClusterTestCase] = &[
     ("empty", |b| restart_with(b, 0), "record [losses]"),
     ("it is recorded once", |b| { restart_with(b, 0); steps(b, 1) }, "rest"),
     ("and shown for a day", |b| { restart_with(b, 0); steps(b, 1); b.advance(86_400_000) }, "record []"),
-    ("with an old snapshot", |b| restart_with(b, 500), "record [losses]"),
-    ("with its data", |b| restart_with(b, 990), "rest"),
+    ("with half its keys, which may have expired", |b| restart_with(b, 500), "rest"),
     ("its replica may still be elected", |b| { restart_with(b, 0); b.info(4).primary_link_up = false }, "rest"),
     ("clients have emptied it", |b| { b.info(1).keys = 1_000; b.poll(); b.info(1).keys = 0 }, "rest"),
 ];
 
 #[test]
-fn a_primary_that_restarts_with_fewer_keys_is_recorded() {
+fn a_primary_that_restarts_empty_is_recorded() {
     check(RESTARTS, step);
 }

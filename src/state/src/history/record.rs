@@ -142,7 +142,7 @@ named_enum! {
         Adopted = "adopted",
         /// The host name of the primary resolves to another address.
         Readdressed = "readdressed",
-        /// The primary is unchanged, and a second master was made its replica.
+        /// The primary is unchanged: a second master was made its replica, or it lost its own keys in a restart.
         Stray = "stray",
     }
 

@@ -58,6 +58,7 @@ fn member(choices: &mut Choices<'_>) -> Member {
         old: None,
         promoted: false,
         ephemeral: false,
+        files: None,
     }
 }
 

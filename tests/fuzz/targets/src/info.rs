@@ -125,6 +125,11 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
     });
     Ok(InstanceInfo {
         run_id,
+        config_file: Some(lines.text("config_file"))
+            .filter(|path| !path.is_empty())
+            .map(Into::into),
+        primary_silent_ms: lines.number("master_last_io_seconds_ago").saturating_mul(1_000),
+        unsaved_changes: lines.number("rdb_changes_since_last_save"),
         release: match lines.text("valkey_version") {
             none if none.is_empty() => ServerRelease::redis(lines.text("redis_version")),
             version => ServerRelease::valkey(version),

@@ -182,6 +182,7 @@ impl Stage {
                 server.saved_follows = server.follows;
                 Reply::OK
             }
+            "GET" if words[2] == "dir" => Reply::Array(vec![Reply::bulk("dir"), Reply::bulk(&server.files.dir)]),
             "GET" => Reply::Array(Vec::new()),
             "SET" => Reply::OK,
             other => unknown_subcommand(other, "CONFIG"),

@@ -85,16 +85,20 @@ impl Node {
                 LeaderAction::Clean(order) => self.clean(core, order),
                 LeaderAction::RefreshInfo(group) => self.hasten(core, group),
                 LeaderAction::Answer { reply, result } => self.answer_write(core, reply.request, reply.from, result),
-                LeaderAction::Refuse { reply, why } => self.refuse(core, reply, why),
+                LeaderAction::Refuse { reply, why } => self.reply_as_leader(core, reply, Err(why)),
+                LeaderAction::Tell { reply, role } => self.reply_as_leader(core, reply, WriteReply::document(&role)),
             }
         }
     }
 
     /// Without the lease another node may know better.
-    fn refuse(&self, core: &mut Core, reply: Reply, why: WriteError) {
-        let holds = self.holds_lease(core);
-        let why = if holds { why } else { WriteError::NoLeader };
-        self.answer_write(core, reply.request, reply.from, Err(why));
+    fn reply_as_leader(&self, core: &mut Core, reply: Reply, result: Result<WriteReply, WriteError>) {
+        let result = if self.holds_lease(core) {
+            result
+        } else {
+            Err(WriteError::NoLeader)
+        };
+        self.answer_write(core, reply.request, reply.from, result);
     }
 
     fn leader_proposes(&mut self, core: &mut Core, group: &Group, command: Command) {

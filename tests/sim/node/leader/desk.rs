@@ -55,6 +55,14 @@ impl Node {
                 };
                 self.failover(core, &name, options, reply);
             }
+            Write::Start { name, report } if self.view.is_leader => {
+                let group = self.state.group_named(name.as_str()).map(|group| group.id);
+                if let Some(leader) = &mut self.leader {
+                    leader.engine.start_instance(group, *report, reply);
+                    self.leader_acts(core);
+                    self.leader_wake_now(core);
+                }
+            }
             Write::Reset { pattern } if self.view.is_leader => {
                 if let Some(leader) = &mut self.leader {
                     leader.resets.insert(request, ResetRequest::new(pattern));

@@ -135,7 +135,11 @@ fn switch(switched: &SwitchRecord) -> String {
     let lost = lost.as_ref().map(|lost| text::format_loss(&lost.loss));
     if *switched_kind == SwitchKind::Stray {
         let lost = lost.unwrap_or_default();
-        return format!("~ group {group}: {from} was a second primary and is a replica again: {lost}");
+        let what = match *to == Some(*from) {
+            true => "stays the primary",
+            false => "was a second primary and is a replica again",
+        };
+        return format!("~ group {group}: {from} {what}: {lost}");
     }
     let to = to.map_or_else(String::new, |to| to.to_string());
     let phases = [

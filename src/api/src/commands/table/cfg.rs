@@ -6,7 +6,7 @@ use crate::commands::spec::Run::{List, Plain};
 use crate::commands::spec::{Spec, help};
 use crate::commands::{
     author, backup, balance, cfg, changes, explain, fleet, groups, history, inherited, joined, keeper, lost, metrics,
-    pools, proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, status, topology,
+    pools, proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, start, status, topology,
 };
 
 /// The entry for CFG itself, without its subcommands.
@@ -319,6 +319,15 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         since: "0.2.0",
         run: Plain(redis_settings::rollout),
         ..CFG_ROW
+    },
+    Spec {
+        name: "cfg|start",
+        usage: "<group> <report>",
+        summary: "For cfgserver run: returns the role in which an instance starts, and replaces a primary that would start with less data.",
+        since: "0.6.0",
+        changes: cluster,
+        run: Plain(start::start),
+        ..EARLY_ROW
     },
     Spec {
         name: "cfg|status",

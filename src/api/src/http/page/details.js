@@ -56,6 +56,7 @@ export function group(answers, now, name) {
     (one['refuses-writes'] ?? []).map((text) =>
       h('p', { key: text }, h('b', { class: 'mark' }, '!'), ` refuses writes: ${text}`),
     ),
+    (one.notes ?? []).map((text) => h('p', { key: text }, text)),
     one.warnings.map((text) => h('p', { key: text }, h('b', { class: 'mark' }, '!'), ` ${text}`)),
     section('Instances', instances(one.instances.map((row) => [row.address, row]))),
     section(

@@ -31,6 +31,9 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
             _ = writeln!(text, "!  refuses writes: {reason}");
         }
     }
+    for note in &status.notes {
+        _ = writeln!(text, "   {note}");
+    }
     for warning in &status.warnings {
         _ = writeln!(text, "!  {warning}");
     }

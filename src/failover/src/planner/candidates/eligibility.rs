@@ -51,6 +51,10 @@ pub enum Ineligible {
     Empty,
     /// The replica stopped receiving writes long before the primary went down.
     DisconnectedTooLong,
+    /// The replica stopped receiving writes before the primary went down.
+    Behind,
+    /// The replica has copied a process of the primary that no node saw.
+    Unverified,
     /// The replica restarted, and has not been in sync since.
     StaleAfterRestart,
     /// The replica has no persistence, and loaded the outdated RDB file of its last full resync.
@@ -148,6 +152,8 @@ impl fmt::Display for Ineligible {
             Self::Empty => "empty while the group has keys",
             Self::DisconnectedTooLong => accepted!("cut off from the primary for too long: its data is old"),
             Self::StaleAfterRestart => accepted!("restarted and not in sync since: its data may be old"),
+            Self::Behind => accepted!("lacks the last writes of the primary"),
+            Self::Unverified => accepted!("has copied a process of the primary that no node saw"),
             Self::StaleSyncFile => "persists nothing, and has loaded the outdated file of its last full sync",
             Self::NotConnected => "not connected to the primary",
             Self::NotAhead => "has no more than the primary",

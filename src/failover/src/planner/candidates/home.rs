@@ -12,7 +12,7 @@ use crate::planner::plan_builder::PlanBuilder;
 
 /// Rejects a replica in another region, unless `failover-region` or a region takeover allows an
 /// automatic failover to it.
-pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), Ineligible> {
+pub(crate) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), Ineligible> {
     let (group, elsewhere) = (builder.group, builder.input.fleet);
     let (home, its) = (elsewhere.region(group.primary), elsewhere.region(address));
     if !elsewhere.are_apart(group.primary, address) {

@@ -16,10 +16,11 @@ use crate::planner::candidates::eligibility::Ineligible;
 use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
 use crate::planner::candidates::release::needs_upgrade;
 use crate::planner::candidates::{home, leading};
-use crate::planner::data::{self, DataGrade, ObservedReplica};
+use crate::planner::data::age::{self, Gap};
+use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::in_sync;
-use crate::planner::safety::identity::{claimed_elsewhere, foreign_evidence, related};
+use crate::planner::safety::identity::{Identity, claimed_elsewhere, related, same_replid};
 use crate::planner::{PlannerInput, PlannerState, same_process};
 
 /// A replica without an acceptable reply for this long is no candidate: five of Sentinel's ping periods.
@@ -55,6 +56,8 @@ pub enum SelectionPurpose {
     OldData,
     /// `ALLOW-OLD-DATA` with an explicit target: any reachable member is accepted.
     Override,
+    /// The primary is about to start without its data, as its parent reports.
+    Emptied,
     /// The primary restarted with less data than a replica has. INFO from before `since` is
     /// ignored.
     Returned {
@@ -66,7 +69,7 @@ pub enum SelectionPurpose {
 impl SelectionPurpose {
     /// Whether the replica with the most data wins, regardless of other preferences.
     pub(super) fn prefers_most_data(self) -> bool {
-        matches!(self, Self::Returned { .. }) || self.accepts_old_data()
+        matches!(self, Self::Returned { .. } | Self::Emptied) || self.accepts_old_data()
     }
 
     pub(crate) fn accepts_old_data(self) -> bool {
@@ -146,6 +149,8 @@ impl Selection {
 struct Rank {
     /// Worse data is promoted only if there is no other candidate.
     grade: DataGrade,
+    /// Among replicas that lack writes, the one that lacks the fewest wins, whatever its priority.
+    gap: Gap,
     /// A stray master may have different data, so it is a last resort.
     stray: bool,
     /// The replica would evict keys that the current primary keeps, so it is a last resort.
@@ -188,25 +193,70 @@ struct Rank {
 pub fn select(input: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> Selection {
     let builder = PlanBuilder::new(input, memory, now);
     let mut selection = Selection::default();
-    let mut fit: Vec<(Rank, Address, RunId)> = Vec::new();
+    let mut fit: Vec<(Rank, Address, Arc<InstanceInfo>)> = Vec::new();
     for (address, member) in input.group.replicas() {
         selection.replicas_with_data += u64::from(has_copy(&builder, *address, member));
         match fitness_by_place(&builder, purpose, *address, member) {
             Err(unfit) => _ = selection.ineligible.insert(*address, explained(input, *address, unfit)),
-            Ok((info, grade)) => {
-                let rank = rank(&builder, purpose, (*address, member), &info, grade);
-                fit.push((rank, *address, info.run_id.clone()));
-            }
+            Ok((info, grade)) => fit.push((
+                rank(&builder, purpose, (*address, member), &info, grade),
+                *address,
+                info,
+            )),
         }
     }
-    fit.sort_unstable();
+    align_gaps_with_offsets(&mut fit);
+    fit.sort_unstable_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
+    // Worse data does not overtake the best while that waits.
+    let best = fit
+        .first()
+        .map(|(rank, address, info)| (observed(&builder, *address, info), rank.grade));
+    if let Some(wait) = best.and_then(|(best, grade)| waiting::awaited(&builder, purpose, best, grade)) {
+        for (_, address, info) in fit.drain(..) {
+            let why = waiting_reason(&builder, purpose, observed(&builder, address, &info), wait);
+            selection.ineligible.insert(address, why);
+        }
+    }
     selection.eligible = fit.iter().map(|(_, address, _)| *address).collect();
-    selection.chosen = fit.into_iter().next().map(|(_, address, run_id)| (address, run_id));
+    selection.chosen = fit.first().map(|(_, address, info)| (*address, info.run_id.clone()));
     selection
+}
+
+fn observed<'a>(builder: &PlanBuilder<'a>, address: Address, info: &'a InstanceInfo) -> ObservedReplica<'a> {
+    let member = &builder.group.members[&address];
+    ObservedReplica { address, member, info }
+}
+
+fn waiting_reason(
+    builder: &PlanBuilder<'_>,
+    purpose: SelectionPurpose,
+    replica: ObservedReplica<'_>,
+    (on, until): (Address, Option<Timestamp>),
+) -> Ineligible {
+    let why = data::objection(builder, purpose, replica)
+        .map_or(Ineligible::Behind, |(_, why)| why)
+        .into();
+    Ineligible::Waiting { on, until, why }
+}
+
+/// Gives no replica a larger gap than one that has less of the same stream: gaps are estimates, offsets are exact.
+fn align_gaps_with_offsets(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
+    for place in 0..fit.len() {
+        let (rank, _, info) = &fit[place];
+        let has_less = |(other, _, its): &&(Rank, Address, Arc<InstanceInfo>)| {
+            let is_comparable = other.grade == rank.grade && same_replid(its.lineage.as_ref(), info.lineage.as_ref());
+            is_comparable && its.data_offset() <= info.data_offset()
+        };
+        let least = fit.iter().filter(has_less).map(|(other, ..)| other.gap).min();
+        fit[place].0.gap = least.unwrap_or(rank.gap);
+    }
 }
 
 /// Whether a replica can be promoted: [`select`] without the order and the reasons.
 pub fn has_candidate(input: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> bool {
+    if !purpose.has_healthy_primary() {
+        return select(input, memory, purpose, now).chosen.is_some();
+    }
     let builder = PlanBuilder::new(input, memory, now);
     let mut replicas = input.group.replicas();
     replicas.any(|(address, member)| fitness_by_place(&builder, purpose, *address, member).is_ok())
@@ -220,8 +270,7 @@ fn fitness_by_place(
     member: &Member,
 ) -> Result<(Arc<InstanceInfo>, DataGrade), Ineligible> {
     let fit = fitness(builder, purpose, address, member);
-    let would_be_fit = matches!(fit, Ok(_) | Err(Ineligible::Waiting { .. }));
-    if would_be_fit && purpose.stays_home() && !may_return(builder, purpose, address) {
+    if fit.is_ok() && purpose.stays_home() && !may_return(builder, purpose, address) {
         home::check(builder, address)?;
     }
     fit
@@ -277,8 +326,13 @@ pub(crate) fn check_candidate(
     now: Instant,
 ) -> Result<RunId, Ineligible> {
     let member = input.group.members.get(&address).ok_or(Ineligible::NotProbed)?;
-    let (info, _) = fitness(&PlanBuilder::new(input, memory, now), purpose, address, member)?;
-    Ok(info.run_id.clone())
+    let builder = PlanBuilder::new(input, memory, now);
+    let (info, grade) = fitness(&builder, purpose, address, member)?;
+    let replica = observed(&builder, address, &info);
+    match waiting::awaited(&builder, purpose, replica, grade) {
+        Some(wait) => Err(waiting_reason(&builder, purpose, replica, wait)),
+        None => Ok(info.run_id.clone()),
+    }
 }
 
 /// Returns the replica priority. A master reports none, so the last reported one applies.
@@ -315,13 +369,19 @@ fn rank(
     let is_hindered = promotion_risk(info, primary).is_some();
     let is_planned = purpose.has_healthy_primary();
     let stays_away = !home::leads_back(builder, address);
-    let most = if purpose.prefers_most_data() || grade > DataGrade::Incomplete {
-        (offset, info.keys)
-    } else {
-        (0, 0)
+    let most = match grade {
+        DataGrade::Recent | DataGrade::Behind => (offset, 0),
+        _ if purpose.prefers_most_data() || grade > DataGrade::Behind => (offset, info.keys),
+        _ => (0, 0),
     };
+    let has_gap = matches!(grade, DataGrade::Behind | DataGrade::Unverified | DataGrade::Stale);
     Rank {
         grade,
+        gap: if has_gap {
+            age::gap(builder, ObservedReplica { address, member, info })
+        } else {
+            Gap::None
+        },
         // An instance that is restarted without its configuration is a master, whatever it has. One that others promoted has most.
         stray: info.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
         evicts: !purpose.prefers_most_data() && too_little_memory(info, primary).is_some(),
@@ -391,7 +451,7 @@ fn fitness(
         return Err(Ineligible::Restarted);
     }
     // The present INFO may show evidence that is not recorded yet.
-    if let Some(why) = foreign_evidence(builder.group, builder.input.fleet, address, member, &info) {
+    if let Identity::Unrelated(why) = builder.identify(address, member, &info) {
         return Err(Ineligible::Quarantined(why));
     }
     if let Some(failed) = builder.excluded_candidate(address, &info.run_id) {
@@ -434,7 +494,7 @@ fn has_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> boo
         return false;
     };
     let is_known = member.run_id.as_ref() == Some(&info.run_id) || in_sync(builder.group, &info);
-    let is_ours = || foreign_evidence(builder.group, builder.input.fleet, address, member, &info).is_none();
+    let is_ours = || !builder.identify(address, member, &info).is_unrelated();
     let is_another = !same_process::is_primary_itself(builder.group, &info.run_id);
     let is_there = member.quarantine.is_none() && !info.is_detached() && !info.loading && is_another;
     let info = &info;
@@ -472,7 +532,7 @@ fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<Ins
 fn check_age(builder: &PlanBuilder<'_>, purpose: SelectionPurpose, facts_at: Instant) -> Result<(), Ineligible> {
     let age = builder.now.since(facts_at);
     let good = match purpose {
-        SelectionPurpose::Outage | SelectionPurpose::Forced => age <= INFO_AGE_MS_OUTAGE,
+        SelectionPurpose::Outage | SelectionPurpose::Forced | SelectionPurpose::Emptied => age <= INFO_AGE_MS_OUTAGE,
         SelectionPurpose::Standby
         | SelectionPurpose::Planned
         | SelectionPurpose::Coordinated

@@ -4,8 +4,7 @@
 use cfgserver_model::{Address, InstanceInfo, Instant, Member, Role, StaleReason, Timestamp};
 use cfgserver_state::STALE_DATA_LEVEL;
 
-use crate::planner::data::estimate::SHORT_GAP_MS;
-use crate::planner::data::freshness::is_complete;
+use crate::planner::data::freshness::{SHORT_GAP_MS, is_complete};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::in_sync;
 use crate::planner::safety::returned_primary::is_fully_synced_replica;
@@ -74,13 +73,8 @@ fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, info: &Instanc
         None => {
             let role_since = builder.sighting(address).map_or(builder.now, |seen| seen.role_since);
             // A former primary has had its role for longer than it has been a replica by the log.
-            role_since.max(switched_at(builder))
+            let switched_at = builder.group.switches.last().map(|last| builder.instant_of(last.at));
+            role_since.max(switched_at.unwrap_or_default())
         }
     }
-}
-
-fn switched_at(builder: &PlanBuilder<'_>) -> Instant {
-    let last = builder.group.switches.last();
-    let age_ms = last.map(|last| builder.input.times.log.0.saturating_sub(last.at.0));
-    age_ms.map_or(Instant::default(), |age_ms| builder.now.minus(age_ms))
 }

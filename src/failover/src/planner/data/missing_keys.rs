@@ -12,16 +12,25 @@ use std::fmt;
 use cfgserver_model::text::count;
 use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, KeyCount, Sighting, StreamHistory};
 
-use crate::planner::data::estimate::{self, SIMULTANEOUS_MS};
+use crate::planner::data::freshness::SIMULTANEOUS_MS;
 use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::same_replid;
 
 /// Minimum number of replication stream bytes that write one key: `$1 k $0` in an MSET.
-pub(super) const KEY_BYTES: u64 = 12;
+const KEY_BYTES: u64 = 12;
 /// Size of a PING in the replication stream. No command that deletes all keys has a multiple of
 /// this size.
 pub(crate) const PING_BYTES: u64 = 14;
 /// Default interval at which a primary sends PING to its replicas.
 const PING_EVERY_MS: DurationMs = 10_000;
+
+/// A replica with less than 1/N of the keys counts as empty.
+const FAR_FEWER: u64 = 2;
+/// Up to 1/N of the keys may differ for ordinary reasons, such as expired keys that a primary has
+/// not removed yet (`active-expire-effort`).
+pub(crate) const ORDINARY_PART: u64 = 4;
+/// A difference of 1/N of the keys is not worth a warning.
+const NEGLIGIBLE_PART: u64 = 100;
 
 /// The key counts of a replica that has fewer keys than its primary had at the same offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,11 +51,15 @@ impl fmt::Display for MissingKeys {
 }
 
 impl MissingKeys {
+    pub(super) fn is_most(self) -> bool {
+        self.actual < self.expected / FAR_FEWER
+    }
+
     /// Compares a replica's key count with its primary's at the same or a later offset. Returns
     /// `None` if the difference is tolerable.
     pub fn between(has: KeyCount, wanted: KeyCount) -> Option<Self> {
         let written_later = wanted.offset.saturating_sub(has.offset) / KEY_BYTES;
-        let may_differ = estimate::tolerated_gap(wanted) + written_later;
+        let may_differ = wanted.volatile_keys / ORDINARY_PART + wanted.keys / NEGLIGIBLE_PART + written_later;
         (has.keys.saturating_add(may_differ) < wanted.keys).then_some(Self {
             actual: has.keys,
             expected: wanted.keys,
@@ -97,6 +110,24 @@ pub fn missing_keys_by_history(
 /// Calls [`missing_keys`] with the planner's input.
 pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> Option<MissingKeys> {
     missing_keys(builder.group, builder.input.sightings, address, info)
+}
+
+/// Whether any member had no keys at a later offset of the replica's stream.
+pub(crate) fn are_deleted_later(builder: &PlanBuilder<'_>, replica: &InstanceInfo) -> bool {
+    let Some(own) = replica.position() else { return false };
+    builder.input.sightings.values().any(|seen| {
+        let latest = seen
+            .last_info
+            .as_deref()
+            .filter(|info| same_replid(info.lineage.as_ref(), replica.lineage.as_ref()));
+        let mut counts = seen
+            .offset_history
+            .key_counts(&own.replid)
+            .iter()
+            .copied()
+            .chain(latest.and_then(KeyCount::of));
+        counts.any(|count| count.keys == 0 && count.offset > own.offset)
+    })
 }
 
 /// Compares the counts of a replica, `own` and then `now`, with those of its primary.

@@ -71,7 +71,16 @@ impl Case {
     }
 
     fn unfit(&self, purpose: SelectionPurpose) -> Option<Ineligible> {
-        self.look(|builder, member| grade_data(builder, purpose, replica(member, &self.replica)).err())
+        self.look(|builder, member| {
+            let replica = replica(member, &self.replica);
+            let wait = match grade_data(builder, purpose, replica) {
+                Ok(grade) => waiting::awaited(builder, purpose, replica, grade),
+                Err(why) => return Some(why),
+            };
+            let why = objection(builder, purpose, replica).map(|(_, why)| why.into());
+            wait.zip(why)
+                .map(|((on, until), why)| Ineligible::Waiting { on, until, why })
+        })
     }
 
     fn mark(&self) -> Option<StaleReason> {

@@ -1,64 +1,98 @@
-//! Delays a failover while an instance that may have more data than any candidate could still
-//! return. The wait starts with the outage and ends after `accept-loss-after-milliseconds`.
+//! The one rule for waiting: a failover waits as many seconds as its best candidate is known to lack, for a named instance that may still
+//! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown.
 
-use cfgserver_model::{Address, InstanceInfo, Member, OrderBy, Role, Sighting, Timestamp};
+use cfgserver_model::{Address, InstanceInfo, Member, OrderBy, Role, Sighting, Timestamp, Verdict};
 
-use crate::planner::Ineligible;
+use crate::planner::SelectionPurpose;
+use crate::planner::data::age::{self, Gap};
 use crate::planner::data::{DataGrade, ObservedReplica, freshness};
 use crate::planner::plan_builder::PlanBuilder;
 
-/// Checks that a replica with doubtful data may replace the primary now. `why` is the problem with
-/// its data.
-pub(super) fn check(
+/// Returns the instance that the promotion of this replica waits for, and until when; without a time, until an operator decides.
+pub(crate) fn awaited(
     builder: &PlanBuilder<'_>,
+    purpose: SelectionPurpose,
     replica: ObservedReplica<'_>,
     grade: DataGrade,
-    why: Ineligible,
-) -> Result<(), Ineligible> {
-    let group = builder.group;
-    let others = || {
-        let members = group.members.iter();
-        members.filter(|(address, member)| **address != replica.address && member.quarantine.is_none())
-    };
-    let mut awaited: Vec<Address> = others()
-        .filter(|(address, member)| may_return_with_more(builder, **address, member))
-        .map(|(address, _)| *address)
-        .collect();
-    awaited.order_by_key(|address| *address != group.primary);
-    if grade == DataGrade::Empty {
-        // Whoever has the keys would be overwritten as a replica of this one.
-        let has_more = |(address, member): (&Address, &Member)| {
-            let info = builder.info(*address).filter(|_| builder.accepts_commands(*address));
-            info.is_some_and(|(info, _)| info.keys > replica.info.keys && (member.synced || *address == group.primary))
-        };
-        let has_keys = group
-            .primary_member()
-            .is_none_or(|primary| primary.non_empty || !primary.synced);
-        let is_on_disk = has_keys && awaited.iter().any(|address| !is_ephemeral(builder, *address));
-        if is_on_disk || others().any(has_more) {
-            return Err(why);
-        }
+) -> Option<(Address, Option<Timestamp>)> {
+    if grade < DataGrade::Behind || purpose.accepts_old_data() {
+        return None;
+    }
+    let (group, gap) = (builder.group, age::gap(builder, replica));
+    let has_more = |(address, member): &(&Address, &Member)| {
         // Older keys on the disk of a replica that left earlier are still more than none.
-        let has_file = |(address, member): &(&Address, &Member)| {
-            member.synced
-                && member.non_empty
-                && !builder.accepts_commands(**address)
-                && !is_ephemeral(builder, **address)
-        };
-        awaited.extend(others().filter(has_file).map(|(address, _)| *address));
-    }
-    let Some(on) = awaited.first().copied() else {
-        return Ok(());
+        may_return_with_more(builder, **address, member)
+            || grade == DataGrade::Empty && has_keys_on_disk(builder, **address, member)
+            || grade == DataGrade::Behind && is_complete_replica(builder, **address, member)
     };
-    let now = builder.input.times.log;
-    let since = group.outage.as_ref().map_or(now, |outage| outage.since);
-    let wait_ms = group.config.accept_loss_after_ms;
-    let until = wait_ms.map(|ms| Timestamp(since.0.saturating_add(ms)));
-    if until.is_some_and(|until| until <= now) {
-        return Ok(());
-    }
-    let why = why.into();
-    Err(Ineligible::Waiting { on, until, why })
+    let mut awaited = Vec::from_iter(others(builder, replica).filter(has_more).map(|(address, _)| *address));
+    awaited.retain(|address| purpose != SelectionPurpose::Emptied || *address != group.primary);
+    awaited.order_by_key(|address| *address != group.primary);
+    let on = *awaited.first()?;
+    // An operator who asks for a failover, or gives up a region, accepts what Sentinel would.
+    let is_asked = purpose == SelectionPurpose::Forced || builder.input.is_taken_over();
+    let gap_ms = match (grade, gap) {
+        (DataGrade::Empty, _) | (_, Gap::Unknown) => None,
+        (DataGrade::Unverified, _) if awaited != [group.primary] => None,
+        (_, Gap::Known(ms)) if !is_asked || ms > freshness::max_lag_ms(&group.config) => Some(ms),
+        _ => return None,
+    };
+    let Some(limit_ms) = group.config.accept_loss_after_ms else {
+        return Some((on, None));
+    };
+    // The log's time lets a new leader continue the wait. This node's own verdict keeps a clock that jumps from ending it.
+    let agreed_at = group
+        .outage
+        .as_ref()
+        .map_or(builder.now, |outage| builder.instant_of(outage.since));
+    let judged_at = builder.sighting(group.primary).and_then(|seen| match seen.verdict {
+        Verdict::Down { since } => seen.continuity.served_at.and(Some(since)),
+        _ => None,
+    });
+    let ready_at = builder.sighting(replica.address).map(|seen| seen.continuity.ready_at);
+    let since = agreed_at.max(judged_at.max(ready_at).unwrap_or_default());
+    let left_ms = gap_ms
+        .unwrap_or(limit_ms)
+        .min(limit_ms)
+        .saturating_sub(builder.now.since(since));
+    (left_ms > 0).then(|| (on, Some(Timestamp(builder.input.times.log.0.saturating_add(left_ms)))))
+}
+
+/// Whether the keys that an empty replica lacks exist on a disk or on a running member, which would be overwritten as its replica.
+pub(super) fn do_keys_exist(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
+    let group = builder.group;
+    let had_keys = group
+        .primary_member()
+        .is_none_or(|primary| primary.non_empty || !primary.synced);
+    others(builder, replica).any(|(address, member)| {
+        let info = builder.info(*address).filter(|_| builder.accepts_commands(*address));
+        let has_more = info.is_some_and(|(info, _)| info.keys > replica.info.keys);
+        has_more && (member.synced || *address == group.primary)
+            || had_keys && may_return_with_more(builder, *address, member) && !is_ephemeral(builder, *address)
+    })
+}
+
+fn others<'a>(
+    builder: &PlanBuilder<'a>,
+    replica: ObservedReplica<'_>,
+) -> impl Iterator<Item = (&'a Address, &'a Member)> + use<'a> {
+    let (members, own) = (builder.group.members.iter(), replica.address);
+    members.filter(move |(address, member)| **address != own && member.quarantine.is_none())
+}
+
+/// Whether a member that does not answer has the group's keys on its disk.
+pub(crate) fn has_keys_on_disk(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
+    let answers = builder.accepts_commands(address) && builder.is_connected(address);
+    member.synced && member.non_empty && !answers && !is_ephemeral(builder, address)
+}
+
+/// Whether a replica answers and lacks no known write, although it may not be promoted.
+fn is_complete_replica(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
+    let info = builder
+        .info(address)
+        .filter(|_| member.synced && address != builder.group.primary);
+    let lacks = |info: &InstanceInfo| age::gap(builder, ObservedReplica { address, member, info });
+    builder.accepts_commands(address) && info.is_some_and(|(info, _)| info.keys > 0 && lacks(&info) <= Gap::Idle)
 }
 
 /// Whether a member had the latest data, and may be available with it soon.

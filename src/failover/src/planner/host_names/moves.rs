@@ -11,13 +11,13 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Group, InstanceInfo, Member, Membership, Role, Verdict};
+use cfgserver_model::{Address, DataDir, Group, InstanceInfo, Member, Membership, Role, Verdict};
 use cfgserver_state::{Command, NAMES_LEVEL, Relocation, State};
 
 use super::{HostLookup, LookupSchedule, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
+use crate::planner::PlannerState;
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::of_group_lineage;
-use crate::planner::safety::unrelated_instance::{self, Occupant};
+use crate::planner::safety::identity::{has_foreign_files, identify, of_group_lineage, shows_group_id};
 
 /// The record that holds an address.
 pub enum AddressHolder<'a> {
@@ -111,21 +111,30 @@ fn destination<'a>(
     member: &Member,
     lookup: &'a HostLookup,
 ) -> Option<&'a (Address, InstanceInfo)> {
-    let there = lookup
-        .found
-        .as_ref()
-        .filter(|_| !lookup.leads_to(address))?
-        .instance
-        .as_ref()?;
+    let found = lookup.found.as_ref().filter(|_| !lookup.leads_to(address))?;
+    let there = found.instance.as_ref()?;
     let named = builder.group.canonicalize_info(&there.1);
     let info = named.as_ref().unwrap_or(&there.1);
     let is_same_process = member.run_id.as_ref() == Some(&info.run_id) && info.run_id.is_real();
     // A replica moves in any case, and is quarantined there with advice for operators. Clients would follow the primary at once.
-    let is_suspect = address == builder.group.primary
-        && (unrelated_instance::quarantine_reason(builder.input, address, member, info).is_some()
-            || Occupant::of(builder.input, builder.group.primary, member, info).is_unrelated_primary());
+    let is_suspect = address == builder.group.primary && is_unrelated_primary(builder, member, info, &found.dir);
     let is_ours = !is_suspect && !is_of_another_group(builder, member, info);
     (is_ours && (is_same_process || is_gone(builder, address, member))).then_some(there)
+}
+
+/// Whether the process behind the primary's host name is an unrelated server. The DNS answer may be stale.
+fn is_unrelated_primary(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo, dir: &DataDir) -> bool {
+    let group = builder.group;
+    // A name that keeps leading there is the member: the group does not stay without a primary.
+    let lost_ms = group
+        .outage
+        .as_ref()
+        .map_or(0, |outage| builder.now.since(builder.instant_of(outage.since)));
+    let may_be_stale = !group.unproven && lost_ms < PlannerState::replica_wait_ms(group);
+    let has_other_data =
+        info.keys > 0 && !shows_group_id(group, member, info) && has_foreign_files(group, member, info, dir);
+    may_be_stale && has_other_data
+        || identify(group, builder.input.fleet, (group.primary, member), info, dir).is_unrelated()
 }
 
 /// Whether the recorded process is gone from the address.

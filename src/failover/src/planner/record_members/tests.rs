@@ -26,70 +26,53 @@ fn planning<T>(group: &Group, seen: &[(Address, &InstanceInfo)], ask: impl FnOnc
 }
 
 /// Redis 7.0 reports this after a start with `appendonly yes` while its primary is away.
+/// Whether a member has the group's data after a restart with its append-only file.
+fn has_kept_data(member: &Member, change: impl FnOnce(&mut InstanceInfo)) -> bool {
+    let mut info = healthy_info("b, restarted", Role::Replica);
+    (info.lineage.as_mut().unwrap().replid, info.aof) = ("fresh".into(), AofState::InUse);
+    (info.replica_offset, info.primary_link_up, info.primary_link_down_ms) = (1, false, None);
+    change(&mut info);
+    let (address, info) = (ADDRESSES[1], &info);
+    planning(&group(), &[], |builder| {
+        kept_its_data(builder, ObservedReplica { address, member, info })
+    })
+}
+
 #[test]
-fn a_replica_that_loaded_its_append_only_file_has_kept_its_data() {
-    let kept = |change: fn(&mut InstanceInfo)| {
-        let mut restarted = healthy_info("b, restarted", Role::Replica);
-        restarted.lineage.as_mut().unwrap().replid = "fresh".into();
-        (restarted.replica_offset, restarted.primary_link_up) = (1, false);
-        change(&mut restarted);
-        planning(&group(), &[], |builder| {
-            kept_its_data(builder, &member("b"), &restarted)
-        })
-    };
+fn a_member_keeps_its_data_over_a_restart_until_it_copies_an_unrelated_server() {
+    let kept = |change: fn(&mut InstanceInfo)| has_kept_data(&member("b"), change);
     assert!(kept(|_| {}));
-    assert!(!kept(|info| info.keys = 0), "it has no keys");
+    assert!(kept(|info| info.keys = 0), "its queue is empty");
     assert!(
-        !kept(|info| info.run_id = RunId::new("b")),
-        "not restarted, so it copied an instance"
+        kept(|info| info.sync_in_progress = true),
+        "it has not received the copy yet"
     );
     assert!(
-        !kept(|info| info.replica_offset = 100),
-        "it copied an instance after the restart"
+        kept(|info| info.role = Role::Primary),
+        "its configuration has no replicaof"
     );
-    assert!(!kept(|info| info.sync_in_progress = true), "it is copying an instance");
-    let first_copy = |info: &mut InstanceInfo| (info.sync_in_progress, info.primary_link_down_ms) = (true, None);
-    assert!(kept(first_copy), "it has not received that yet");
     assert!(
-        !kept(|info| info.primary = "192.168.0.9:6379".parse().ok()),
-        "it follows an unknown instance"
+        kept(|info| info.primary = "192.168.0.9:6379".parse().ok()),
+        "its replicaof is outdated"
     );
-    assert!(!kept(|info| info.role = Role::Primary), "a master may have any data");
+    assert!(
+        kept(|info| info.primary_link_down_ms = Some(0)),
+        "it has copied a process of the primary"
+    );
+    assert!(!kept(|info| info.aof = AofState::Created), "clients wrote all its keys");
+    assert!(!kept(
+        |info| (info.primary, info.primary_link_down_ms) = ("192.168.0.9:6379".parse().ok(), Some(0))
+    ));
 }
 
 /// A stranger had the address of the primary for a while, and the replicas copied it.
 #[test]
 fn the_append_only_file_of_one_in_quarantine_may_have_any_data() {
-    let mut restarted = healthy_info("b, restarted", Role::Replica);
-    restarted.lineage.as_mut().unwrap().replid = "fresh".into();
-    (restarted.replica_offset, restarted.primary_link_up) = (1, false);
-    let kept = |known: &Member| planning(&group(), &[], |builder| kept_its_data(builder, known, &restarted));
-    let mut known = member("b");
-    assert!(kept(&known));
-    known.quarantine = Some("its data belongs to group 'other'".into());
-    assert!(!kept(&known));
-}
-
-/// An emptied primary was copied, and then all were restarted. The copy was over before it was on record.
-#[test]
-fn a_restarted_replica_with_the_id_of_others_has_not_kept_its_data() {
-    let mut restarted = healthy_info("b, restarted", Role::Replica);
-    restarted.lineage.as_mut().unwrap().replid = "emptied".into();
-    (restarted.replica_offset, restarted.primary_link_up) = (0, false);
-    let mut primary = healthy_info("a, restarted", Role::Primary);
-    let kept = |group: &Group, seen: &InstanceInfo| {
-        planning(group, &[(ADDRESSES[0], seen)], |builder| {
-            kept_its_data(builder, &member("b"), &restarted)
-        })
+    let quarantined = Member {
+        quarantine: Some("its data belongs to group 'other'".into()),
+        ..member("b")
     };
-    assert!(kept(&group(), &primary));
-    let mut recorded = group();
-    let mut other = member("c");
-    other.lineage.clone_from(&restarted.lineage);
-    recorded.members.insert(ADDRESSES[2], other);
-    assert!(!kept(&recorded, &primary), "another replica is on record with it");
-    primary.lineage.clone_from(&restarted.lineage);
-    assert!(!kept(&group(), &primary), "the primary has it");
+    assert!(!has_kept_data(&quarantined, |_| {}));
 }
 
 /// The primary was loading until it counted as Down for its role; without a record it was never reinstated.
@@ -154,7 +137,7 @@ fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_
     let mut restarted = healthy_info("restarted", Role::Replica);
     restarted.primary = Some(ADDRESSES[1]);
     restarted.primary_link_up = false;
-    restarted.replica_offset = 1;
+    (restarted.replica_offset, restarted.aof) = (1, AofState::InUse);
     restarted.lineage.as_mut().unwrap().replid = "fresh".into();
     let updated = |info: &InstanceInfo| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), info));
     let expected = Member {
@@ -164,7 +147,7 @@ fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_
         ..member("a")
     };
     assert_eq!(updated(&restarted), Some(expected));
-    restarted.keys = 0;
+    (restarted.keys, restarted.aof) = (0, AofState::Created);
     assert_eq!(updated(&restarted), None, "it lost its keys");
 }
 
@@ -337,7 +320,7 @@ fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven(
     assert!(is_marked(true, true), "that was on record in the backup");
 }
 
-/// It would count as a member that was restarted, and lose its keys once the primary is proven.
+/// On record, it would count as a member, and lose its keys once the primary is proven.
 #[test]
 fn a_server_of_others_at_an_address_from_a_backup_does_not_go_on_record() {
     let mut found = healthy_info("of others", Role::Primary);
@@ -348,10 +331,10 @@ fn a_server_of_others_at_an_address_from_a_backup_does_not_go_on_record() {
             unproven: true,
             ..group()
         };
-        group.members.insert(ADDRESSES[1], member("b"));
+        group.members.insert(ADDRESSES[1], Member::default());
         let seen = healthy_info("a", Role::Primary);
         planning(&group, &[(ADDRESSES[0], &seen), (ADDRESSES[1], found)], |builder| {
-            member_by_info(builder, ADDRESSES[1], &member("b"), found)
+            member_by_info(builder, ADDRESSES[1], &Member::default(), found)
         })
     };
     assert!(recorded(&found).is_none());

@@ -1,39 +1,142 @@
-//! *Known identity*: detects instances that do not belong to the group, and compares replication ids.
+//! *Known identity*: the process at a member's address is that member, unless something proves otherwise. Also compares replication ids.
 //!
-//! A restarted process stays a member. The failure to prevent is a reused address: an instance of another group, or an
-//! unknown one, that appears at the address of a member must be reported and never ordered.
+//! An unrelated server at a reused address must never be ordered, but a member that restarted from its append-only file shows no
+//! replication id of the group either. So an unknown id, a `replicaof` without a link, uptime and the number of keys prove nothing.
+
+use std::net::IpAddr;
 
 use cfgserver_model::{
-    Address, Group, GroupName, IdentityPolicy, InstanceInfo, Lineage, Member, Quarantine, RedisCluster, Role, RunId,
+    Address, DataDir, Group, GroupName, IdentityPolicy, InstanceFiles, InstanceInfo, Lineage, Member, Quarantine,
+    QuarantineKind, RedisCluster, Role, RunId,
 };
 
 use crate::planner::FleetLookup;
 
-/// Returns why the instance at `address` does not belong to `group`, or `None` if there is no
-/// evidence of that.
-pub(crate) fn foreign_evidence(
+const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
+
+/// What the process at a member's address is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Identity {
+    Member,
+    /// The process seems unrelated, but the record is from a backup and may be stale. It is neither recorded nor quarantined.
+    Undecided,
+    Unrelated(Quarantine),
+}
+
+impl Identity {
+    pub(crate) fn is_unrelated(&self) -> bool {
+        matches!(self, Self::Unrelated(_))
+    }
+}
+
+/// Judges a process by the record and its own replies, so that a new leader judges like the old one.
+pub(crate) fn identify(
     group: &Group,
     elsewhere: &dyn FleetLookup,
-    address: Address,
-    member: &Member,
+    (address, member): (Address, &Member),
     info: &InstanceInfo,
-) -> Option<Quarantine> {
+    dir: &DataDir,
+) -> Identity {
+    let unrelated = |why: &str| Identity::Unrelated(with_advice(group, address, why));
     if let Some(why) = claimed_elsewhere(group, elsewhere, address, info) {
-        return Some(why);
+        return Identity::Unrelated(why);
     }
     if is_unknown_in_strict_group(group, address, member, &info.run_id) {
-        return Some("unknown run id (SENTINEL SET name identity open accepts it)".into());
+        return Identity::Unrelated("unknown run id (SENTINEL SET name identity open accepts it)".into());
     }
     if let Some(other) = data_owner(group, elsewhere, address, member, info) {
-        let why = format!("{} '{other}'", Quarantine::DATA_OF_GROUP);
-        return Some(with_advice(group, address, &why));
+        return unrelated(&format!("{} '{other}'", Quarantine::DATA_OF_GROUP));
     }
-    // MONITOR named the primary, so its role, replicas and data are no evidence; other checks handle them.
-    if address == group.primary || of_group_lineage(group, member, info) || group.shares_history_with(info) {
+    // Replicas resync from whatever has the primary's address, whatever the nodes do.
+    if address == group.primary
+        || info
+            .primary
+            .is_some_and(|source| is_source_of(group, elsewhere, source))
+    {
+        return Identity::Member;
+    }
+    match (
+        foreign_data(group, (address, member), info, dir),
+        foreign_link(group, elsewhere, (address, member), info),
+    ) {
+        (Some(why), _) if !group.unproven => unrelated(why),
+        (_, Some(why)) => unrelated(&why),
+        (Some(_), None) => Identity::Undecided,
+        (None, None) => Identity::Member,
+    }
+}
+
+/// Returns why the data of an instance that follows no member is not the group's.
+fn foreign_data(
+    group: &Group,
+    (address, member): (Address, &Member),
+    info: &InstanceInfo,
+    dir: &DataDir,
+) -> Option<&'static str> {
+    let known = member.quarantine.as_ref().map(|why| why.kind);
+    // An empty snapshot that a dead replica left behind gives any server the group's id.
+    let has_only_written_keys = known == Some(QuarantineKind::ForeignKeys) && info.loaded_nothing();
+    if member.promoted && !member.was_restarted(info) || shows_group_id(group, member, info) && !has_only_written_keys {
         return None;
     }
-    let why = foreign_replication(group, elsewhere, address, info)?;
-    Some(with_advice(group, address, &why))
+    let (has_keys, is_master) = (info.keys > 0 || info.loading, info.role == Role::Primary);
+    if has_keys && (known == Some(QuarantineKind::ForeignKeys) || member.joining && is_master) {
+        return Some(Quarantine::FOREIGN_KEYS);
+    }
+    if is_master && member.run_id.is_none() && !was_primary(group, address) {
+        return Some(NEVER_FOLLOWED);
+    }
+    let had_keys = has_keys || known == Some(QuarantineKind::ForeignFiles);
+    (had_keys && has_foreign_files(group, member, info, dir)).then_some(Quarantine::FOREIGN_FILES)
+}
+
+/// Describes the link between a server outside the group and an instance that follows no member and shows no id of the group.
+fn foreign_link(
+    group: &Group,
+    elsewhere: &dyn FleetLookup,
+    (address, member): (Address, &Member),
+    info: &InstanceInfo,
+) -> Option<String> {
+    if shows_group_id(group, member, info) {
+        return None;
+    }
+    if info.role == Role::Primary {
+        let is_known = |address| group.has_address(address) || elsewhere.outsiders(group.id).contains(&address);
+        // A former primary keeps the replicas that it had, whether or not the nodes know them.
+        let mut listed = info.replicas.iter().filter(|_| !was_primary(group, address));
+        let unknown = listed.find(|line| !is_known(line.address))?;
+        return Some(format!("has replica {}, which is not in this group", unknown.address));
+    }
+    let (host, port) = (&info.primary_host, info.primary_port);
+    let source = match info.primary {
+        Some(source) if info.primary_link_up || info.sync_in_progress || member.run_id.is_none() => source.to_string(),
+        // An unknown name may lead to the primary. Only the replication id after the sync shows that it does not.
+        None if host.parse::<IpAddr>().is_err() && info.is_streaming() && info.keys > 0 => {
+            info.lineage.as_ref().and(group.primary_lineage())?;
+            format!("{host}:{port}")
+        }
+        _ => return None,
+    };
+    Some(format!("follows {source}, which is not in this group"))
+}
+
+/// Whether a process has neither the configuration file nor the folder of any member. False while those of this member, or its own, are
+/// unknown.
+pub(crate) fn has_foreign_files(group: &Group, member: &Member, info: &InstanceInfo, dir: &DataDir) -> bool {
+    let mut known = group.members.values().filter_map(|other| other.files.as_deref());
+    let files = InstanceFiles::of(info, dir).filter(|_| member.files.is_some());
+    files.is_some_and(|files| !known.any(|known| known.overlaps(&files)))
+}
+
+/// Whether an instance has a current or former replication id of the primary, or the id of a member with the group's data.
+pub(crate) fn shows_group_id(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
+    let mut others = group
+        .members
+        .values()
+        .filter(|other| other.synced && other.quarantine.is_none());
+    of_group_lineage(group, member, info)
+        || group.shares_history_with(info)
+        || others.any(|other| related(info.lineage.as_ref(), other.lineage.as_ref()))
 }
 
 /// Returns the reason if an instance belongs to another group or to a Redis Cluster. Not even an
@@ -56,7 +159,7 @@ pub(crate) fn claimed_elsewhere(
 
 /// Builds a quarantine reason that ends with the `REPLICAOF` command with which an operator can add
 /// the instance to the group.
-pub(crate) fn with_advice(group: &Group, address: Address, why: &str) -> Quarantine {
+fn with_advice(group: &Group, address: Address, why: &str) -> Quarantine {
     let (to, port) = (group.primary.ip, group.primary.port);
     let command = format!("redis-cli -h {} -p {} REPLICAOF {to} {port}", address.ip, address.port);
     format!(
@@ -99,35 +202,6 @@ pub(crate) fn data_owner(
         .ids()
         .take(if address == group.primary { 1 } else { 2 });
     ids.find_map(|id| elsewhere.replid(group.id, id))
-}
-
-fn foreign_replication(
-    group: &Group,
-    elsewhere: &dyn FleetLookup,
-    address: Address,
-    info: &InstanceInfo,
-) -> Option<String> {
-    match info.role {
-        Role::Replica => {
-            let primary = info.primary?;
-            // Redis before 4 has no replication ids: a replica that follows a member of the group is accepted.
-            // A replica that was restarted still has the address of its keeper.
-            (!is_source_of(group, elsewhere, primary)).then(|| format!("follows {primary}, which is not in this group"))
-        }
-        // Clients use it again after a restart with the configuration from before the failover, so its replicas are no
-        // more evidence than those of the primary. Its keys are still checked.
-        Role::Primary
-            if was_primary(group, address) && info.replicas.iter().any(|line| line.address == group.primary) =>
-        {
-            None
-        }
-        Role::Primary => {
-            let is_known =
-                |address| group.members.contains_key(address) || elsewhere.outsiders(group.id).contains(address);
-            let unknown = info.replicas.iter().find(|line| !is_known(&line.address))?;
-            Some(format!("has replica {}, which is not in this group", unknown.address))
-        }
-    }
 }
 
 /// Whether an address is a replication source of this group: a member, a former primary, or a

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, Failover, FailoverKind, FailoverStage, Group, InstanceInfo, RunId, Sighting, Timestamp, Verdict,
+    Address, DataDir, Failover, FailoverKind, FailoverStage, Group, InstanceInfo, RunId, Sighting, Timestamp, Verdict,
 };
 
-use crate::planner::Order;
 use crate::planner::safety::identity;
 use crate::planner::safety::sync_source::{has_lost_data, would_lose_foreign_data};
-use crate::planner::safety::unrelated_instance::Occupant;
 use crate::planner::same_process::is_primary_itself;
+use crate::planner::{FleetLookup, Order};
 
 /// The input of the check right before an order is written.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct OrderCheckInput<'a> {
+    pub fleet: &'a dyn FleetLookup,
     /// The last INFO that was read on the connection of the order.
     pub info: &'a InstanceInfo,
     /// The wall clock of this node.
@@ -91,15 +91,13 @@ fn is_stranger(
     address: Address,
     read: OrderCheckInput<'_>,
 ) -> bool {
-    let occupant = group.members.get(&address).map(|member| Occupant {
-        group,
-        sightings,
-        now: read.wall,
-        address,
-        member,
-        info: read.info,
-    });
-    occupant.and_then(Occupant::why_unrelated).is_some()
+    let named = group.canonicalize_info(read.info);
+    let info = named.as_ref().unwrap_or(read.info);
+    let dir = sightings
+        .get(&address)
+        .map_or(&DataDir::Unknown, |seen| seen.dir_of(info));
+    let member = group.members.get(&address);
+    member.is_some_and(|member| identity::identify(group, read.fleet, (address, member), info, dir).is_unrelated())
 }
 
 /// Returns the rule that an order would break, as text; `None` if the order is allowed.
@@ -181,6 +179,11 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1_000);
 
+    fn check(info: &InstanceInfo) -> OrderCheckInput<'_> {
+        let fleet = crate::planner::testing::scene().fleet;
+        OrderCheckInput { fleet, info, wall: NOW }
+    }
+
     fn promoting(candidate: Address, run_id: &str) -> Group {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
@@ -211,7 +214,7 @@ mod tests {
 
     fn is_allowed(group: &Group, address: Address, run_id: &str, order: &Order) -> bool {
         let read = healthy_info(run_id, Role::Replica);
-        let read = OrderCheckInput { info: &read, wall: NOW };
+        let read = check(&read);
         is_order_still_valid(group, &BTreeMap::new(), address, read, &RunId::new(run_id), order)
     }
 
@@ -228,7 +231,7 @@ mod tests {
                 ..Sighting::default()
             };
             let sightings = BTreeMap::from([(ADDRESSES[1], seen)]);
-            let read = OrderCheckInput { info: read, wall: NOW };
+            let read = check(read);
             is_order_still_valid(&open, &sightings, ADDRESSES[1], read, &RunId::new("b"), &Order::Promote)
         };
         assert!(is_allowed(&own, &own));
@@ -283,7 +286,7 @@ mod tests {
                 ..Sighting::default()
             };
             let read = healthy_info("b", Role::Replica);
-            let read = OrderCheckInput { info: &read, wall: NOW };
+            let read = check(&read);
             let sightings = BTreeMap::from([(ADDRESSES[0], seen)]);
             is_order_still_valid(&group, &sightings, ADDRESSES[1], read, &RunId::new("b"), &follow)
         };

@@ -5,7 +5,7 @@
 use cfgserver_model::{Address, Group, InstanceInfo, Lineage, Member, Role, StaleReason, Timestamp};
 
 use crate::planner::FleetLookup;
-use crate::planner::data::estimate::LONG_AGO_MS;
+use crate::planner::data::freshness::LONG_AGO_MS;
 
 /// Whether this master was promoted outside the primary's region, other than by a failover of this
 /// cluster. The result is recorded, because a restart of the primary or of the instance changes the

@@ -1,22 +1,15 @@
-//! Fails over from a primary that restarted empty or with an old snapshot while a replica has more
-//! data. The replicas would resync from it within seconds, so neither down-after nor the *brake on
-//! flapping* delays this.
-//!
-//! | the primary | a replica has more if |
-//! |---|---|
-//! | loaded nothing | it still has the group's keys |
-//! | shows where its snapshot ends (Redis 7.0 and later) | it has more of the stream than clients have written since |
-//! | shows no history | it was in sync, and has clearly more lasting keys ([`estimate`]) |
+//! Fails over from a restarted primary that is proven to have less data than a replica. The replicas would resync from it within
+//! seconds, so neither down-after nor the *brake on flapping* delays this. Without proof it stays, as under Sentinel.
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, AofState, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member, Role, RunId,
-    UnmanagedReason,
+    Address, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member, ReplicationPosition, Role,
+    RunId, Sighting, StaleReason, UnmanagedReason,
 };
 
 use crate::planner::candidates::selection::{SelectionPurpose, select};
-use crate::planner::data::estimate::{self, FEW_KEYS, SHORT_GAP_MS, persistent_keys};
-use crate::planner::data::{ObservedReplica, freshness, recent_key_counts, waiting};
+use crate::planner::data::freshness::{self, SHORT_GAP_MS};
+use crate::planner::data::{ObservedReplica, missing_keys, waiting};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data};
 use crate::planner::safety::identity::{related, same_replid};
@@ -33,17 +26,50 @@ pub(crate) struct SuspectPrimary {
     /// When this leader first noticed it.
     pub(crate) at: Instant,
     is_restarted: bool,
-    /// The primary has neither keys nor the group's history, although the group had keys.
+    /// The primary started without keys and still has none, although the group had keys.
     pub(crate) is_emptied: bool,
-    run_id: RunId,
-    began_empty: bool,
-    /// Clients may have written all its keys; its version does not report what it loaded.
-    may_be_new: bool,
+    pub(crate) run_id: RunId,
+    pub(crate) began_with: InitialData,
+    /// Until when a primary that started without keys is replaced, although clients write to it.
+    replaceable_until: Instant,
     /// The primary's replication ids when first noticed. Redis forgets them, and the offset in
-    /// `end`, when the first replica attaches to a process that has never replicated.
+    /// `began_with`, when the first replica attaches to a process that has never replicated.
     lineage: Option<Lineage>,
-    /// The last offset of the history that the primary had when it was started or promoted.
-    end: Option<u64>,
+}
+
+/// What a primary had when it was started or promoted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum InitialData {
+    Nothing,
+    /// [No keys](InstanceInfo::is_blank), perhaps because they had expired.
+    Blank,
+    /// The group's history up to this offset.
+    Until(u64),
+    /// An append-only file, or a snapshot before Redis 7.
+    Unknown,
+}
+
+impl InitialData {
+    fn of(input: &PlannerInput<'_>, member: &Member, primary: &InstanceInfo) -> Self {
+        let is_ephemeral = input
+            .sightings
+            .get(&input.group.primary)
+            .and_then(Sighting::is_ephemeral);
+        let wrote_all_keys = is_ephemeral.unwrap_or(member.ephemeral) && primary.loaded == LoadedKeys::AtLeast(0);
+        match primary.fork_position() {
+            Some(fork) => Self::Until(fork.offset),
+            None if related(input.group.primary_lineage(), primary.lineage.as_ref()) => Self::Unknown,
+            None if primary.loaded_nothing() || wrote_all_keys => Self::Nothing,
+            None if primary.is_blank() => Self::Blank,
+            // A snapshot without a place is from before the first replica came.
+            None if matches!(primary.loaded, LoadedKeys::Snapshot(_)) => Self::Until(0),
+            None => Self::Unknown,
+        }
+    }
+
+    fn is_empty(self) -> bool {
+        matches!(self, Self::Nothing | Self::Blank)
+    }
 }
 
 impl SuspectPrimary {
@@ -62,14 +88,15 @@ impl SuspectPrimary {
         if primary.run_id.is_real() && group.replicas().any(|(_, other)| is_recorded_for(other)) {
             return None;
         }
-        // Keys may have expired or been deleted since a file was loaded. A snapshot shows its place, if only in the timeline of a process
-        // that nobody saw; an append-only file has no history.
-        let place = primary.fork_position().map(|fork| fork.offset);
-        let has_history = place.is_some() || related(group.primary_lineage(), primary.lineage.as_ref());
-        let has_nothing = primary.keys == 0 && primary.aof != AofState::InUse && !has_history;
+        let known = known.filter(|known| known.run_id == primary.run_id);
+        let has_new_id = !related(group.primary_lineage(), primary.lineage.as_ref());
+        let began_with = known
+            .as_ref()
+            .map_or_else(|| InitialData::of(input, member, primary), |known| known.began_with);
         // Without a run id only the replication id shows a restart.
-        let is_restarted = member.was_restarted(primary) || has_nothing && !primary.run_id.is_real();
-        let is_emptied = is_restarted && has_nothing && member.non_empty;
+        let is_restarted =
+            member.was_restarted(primary) || began_with.is_empty() && !primary.run_id.is_real() && has_new_id;
+        let is_emptied = is_restarted && began_with.is_empty() && primary.keys == 0 && member.non_empty;
         let is_compared = match group.config.unmanaged_reason(input.times.wall) {
             Some(UnmanagedReason::Observed) => false,
             // An operator may have put a backup in place of the data.
@@ -84,22 +111,26 @@ impl SuspectPrimary {
         {
             return None;
         }
-        let first = || Self {
+        let started_at = now.minus(primary.uptime_s.saturating_mul(1_000));
+        let mut suspect = known.unwrap_or_else(|| Self {
             at: now,
             is_restarted,
             is_emptied,
             run_id: primary.run_id.clone(),
-            began_empty: is_emptied || is_restarted && primary.loaded_nothing() && place.is_none(),
-            may_be_new: is_restarted && estimate::may_have_started_empty(primary),
+            began_with: if is_restarted || !began_with.is_empty() {
+                began_with
+            } else {
+                InitialData::Unknown
+            },
+            replaceable_until: started_at.plus(PlannerState::replica_wait_ms(group).max(SHORT_GAP_MS)),
             lineage: primary.lineage.clone(),
-            // A snapshot without a place is from before the first replica came.
-            end: place.or(matches!(primary.loaded, LoadedKeys::Snapshot(_)).then_some(0)),
-        };
-        let known = known.filter(|known| known.run_id == primary.run_id);
-        Some(Self {
-            is_emptied,
-            ..known.unwrap_or_else(first)
-        })
+        });
+        // A large data set may take longer than that to load.
+        let mut seen = input.sightings.values().filter_map(|seen| seen.last_info.as_ref());
+        if now <= suspect.replaceable_until && seen.any(|info| info.loading) {
+            suspect.replaceable_until = suspect.replaceable_until.max(now.plus(SHORT_GAP_MS));
+        }
+        Some(Self { is_emptied, ..suspect })
     }
 }
 
@@ -238,7 +269,7 @@ fn has_more(
     let (group, member, replica) = (builder.group, rival.member, rival.info);
     let copies_it = match &replica.lineage {
         Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()),
-        None => primary.keys > 0 && (replica.keys <= primary.keys || returned.began_empty && in_sync(group, replica)),
+        None => primary.keys > 0 && in_sync(group, replica),
     };
     // An instance that was promoted in another region has more itself.
     let source = group
@@ -247,43 +278,33 @@ fn has_more(
     if copies_it || replica.keys == 0 || replica.loading || source.is_some_and(|source| source.promoted) {
         return false;
     }
-    // Clients write to the primary meanwhile: it stays if they have had the time to write more than they would get back.
-    let written_keys = match primary.loaded {
-        _ if returned.began_empty => primary.keys,
-        LoadedKeys::Snapshot(keys) => primary.keys.saturating_sub(keys),
-        _ => 0,
-    };
-    let served_ms = builder.now.since(returned.at).max(primary.uptime_s * 1_000);
-    // Where the version does not show that it started empty, it may have loaded the replica's few jobs and finished them.
-    let may_be_done = !primary.loaded_nothing() && replica.keys < FEW_KEYS;
-    if replica.keys <= written_keys && (served_ms > SHORT_GAP_MS || may_be_done) {
-        return false;
-    }
     // A primary that serves is not replaced by stale data.
-    let has_served =
-        returned.may_be_new || returned.began_empty || returned.end.is_some_and(|end| primary.primary_offset > end);
-    if has_served && !returned.is_emptied && freshness::lags_too_far(builder, rival) {
-        return false;
-    }
-    if returned.began_empty {
-        return kept_its_data(builder, member, replica);
-    }
-    let is_newest = same_replid(replica.lineage.as_ref(), group.primary_lineage());
-    let Some(end) = returned.end else {
-        let was_in_sync = member.old.is_none() && !member.was_restarted(replica);
-        let has_lost_keys = estimate::has_lost_keys(primary, replica, &recent_key_counts(builder), returned.may_be_new);
-        return (was_in_sync || returned.may_be_new) && is_newest && has_lost_keys;
+    let is_stale = || freshness::lags_too_far(builder, rival);
+    let is_replaceable = || returned.is_emptied || builder.now <= returned.replaceable_until && !is_stale();
+    let end = match returned.began_with {
+        InitialData::Nothing => return is_replaceable() && kept_its_data(builder, rival),
+        InitialData::Blank => {
+            let was_in_sync = replica.role == Role::Replica && member.old.is_none() && !member.was_restarted(replica);
+            let was_in_sync = was_in_sync && !missing_keys::are_deleted_later(builder, replica);
+            return is_replaceable() && was_in_sync && replica.has_lasting_keys() && kept_its_data(builder, rival);
+        }
+        InitialData::Until(end) if primary.primary_offset <= end || !is_stale() => end,
+        InitialData::Until(_) | InitialData::Unknown => return false,
     };
+    let is_newest = same_replid(replica.lineage.as_ref(), group.primary_lineage());
     // Offsets continue over switches. A replica that restarted as a master has the stream up to its own fork.
     let origin = returned.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
-    let mut positions = replica.position().into_iter().chain(replica.fork_position());
-    let has = positions
-        .find(|at| is_newest || Some(&at.replid) == origin)
+    let is_shared = |at: &ReplicationPosition| is_newest || Some(&at.replid) == origin;
+    let own = replica.position().filter(is_shared);
+    let has = own
+        .clone()
+        .or(replica.fork_position().filter(is_shared))
         .map_or(0, |at| at.offset);
     let written = primary.primary_offset.saturating_sub(end);
-    // A replica that was promoted by hand has no backlog, so only its keys show that clients have written to it.
-    let was_written_to =
-        replica.role == Role::Primary && !member.promoted && persistent_keys(replica) > persistent_keys(primary);
+    // A restarted replica has no backlog, so after a promotion by hand only its changes show that clients have written to it.
+    let is_restarted = member.old == Some(StaleReason::Restarted) || member.was_restarted(replica);
+    let has_forked = replica.role == Role::Primary && own.is_none() && !member.promoted;
+    let was_written_to = has_forked && is_restarted && replica.unsaved_changes > 0;
     has.saturating_sub(end) > written || written == 0 && has >= end.max(1) && was_written_to
 }
 

@@ -2,7 +2,9 @@
 //! repairs replication.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, DurationMs, FailoverAbortReason, FailoverKind, Instant, Role, RunId, UnmanagedReason};
+use cfgserver_model::{
+    AbortedFailover, Address, DurationMs, FailoverAbortReason, FailoverKind, Instant, Role, RunId, UnmanagedReason,
+};
 use cfgserver_state::Command;
 
 use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
@@ -154,6 +156,19 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         return;
     }
     let selection = select(builder.input, builder.state, SelectionPurpose::Outage, builder.now);
+    // An operator ends the wait. Replicas that were pointed at the promoted one are in sync again, and would be selected.
+    let has_waited = |abort: &AbortedFailover| {
+        builder
+            .group
+            .outage
+            .as_ref()
+            .is_some_and(|outage| abort.at >= outage.since)
+    };
+    if (selection.chosen.is_none() || builder.group.abort.as_ref().is_some_and(has_waited))
+        && let Some(command) = adopt::promoted_by_hand(builder)
+    {
+        return builder.propose(command);
+    }
     let awaits =
         |(candidate, _): &(Address, RunId)| awaits_primary_until(builder.input, builder.state, *candidate, builder.now);
     if let Some(until) = selection.chosen.as_ref().and_then(awaits) {

@@ -287,6 +287,7 @@ impl FakeCluster {
         Some(ResolvedHost {
             ips: vec![ip],
             instance: there,
+            dir: self.at(address).map(Server::dir).unwrap_or_default(),
         })
     }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{
-    Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes, NamedReplica,
-    ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
+    Address, AofState, DataDir, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
+    NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// How long a full copy of the data takes.
@@ -40,6 +40,9 @@ pub(super) struct Server {
     pub(super) alive: bool,
     pub(super) hung: bool,
     pub(super) starts: u32,
+    pub(super) started_at: u64,
+    /// The application whose configuration file and folder it has.
+    pub(super) files: String,
     pub(super) version: String,
     pub(super) follows: Option<Address>,
     /// Whether it follows its primary by host name.
@@ -59,6 +62,8 @@ pub(super) struct Server {
     /// The first offset of its present replication id.
     pub(super) second_offset: u64,
     pub(super) keys: u64,
+    /// Writes since it was started.
+    pub(super) changes: u64,
     /// It evicts keys by itself when it has more.
     pub(super) keys_max: u64,
     /// What it had when it was started, as far as its version shows that.
@@ -89,6 +94,8 @@ impl Server {
             alive: true,
             hung: false,
             starts: 0,
+            started_at: 0,
+            files: "redis".to_owned(),
             version: "7.0.15".to_owned(),
             follows: None,
             by_name: false,
@@ -106,6 +113,7 @@ impl Server {
             has_backlog: true,
             second_offset: 0,
             keys: 0,
+            changes: 0,
             keys_max: u64::MAX,
             loaded: LoadedKeys::Unknown,
             disk: Disk::Snapshots,
@@ -142,6 +150,10 @@ impl Server {
         };
     }
 
+    pub(super) fn dir(&self) -> DataDir {
+        DataDir::Known(format!("/var/lib/{}", self.files).into())
+    }
+
     pub(super) fn answers(&self) -> bool {
         self.alive && !self.hung
     }
@@ -150,6 +162,7 @@ impl Server {
         self.alive = true;
         self.hung = false;
         self.starts += 1;
+        self.changes = 0;
         self.link_up = false;
         self.ever_linked = false;
         self.syncing_until = None;
@@ -315,6 +328,9 @@ impl Server {
         };
         InstanceInfo {
             run_id: self.run_id(),
+            config_file: Some(format!("/etc/{}.conf", self.files).into()),
+            primary_silent_ms: 0,
+            unsaved_changes: self.changes,
             release: ServerRelease::redis(self.version.clone()),
             role: if replica { Role::Replica } else { Role::Primary },
             is_active_replica: false,
@@ -348,7 +364,7 @@ impl Server {
             },
             evicted_keys: self.evicted_keys,
             clients: 1,
-            uptime_s: 1,
+            uptime_s: (now - self.started_at) / 1_000,
             memory: MemorySizes::default(),
             snapshot_failed: false,
             aof_write_failed: false,

@@ -1,20 +1,23 @@
 //! The steps of scenario files.
 //!
 //! ```text
-//! nodes N | level N | redis A [of B] [keys N] [offset N] [priority N] [version V] [disk none|aof]
+//! nodes N | level N | redis A [of B] [keys N] [offset N] [priority N] [version V] [disk none|aof] [files APP]
 //! monitor G A quorum N | set G OPTION VALUE
 //! set G failover on|off | set G failover off for MS |
 //! tick MS | kill A | hang A | resume A | restart A [empty | saved OFFSET|none KEYS] [of B | alone] | write A N [keys N] | flush A
 //! stuck A yes|no | loading A yes|no | cannot-save A yes|no | priority A N | refuse A TEXT | drop A | slaveof A B|none [by-name]
-//! held-up-for A B | evicts-above A N | full-sync A: one that never ends
+//! start G A [saved MS] [waited MS]: `cfgserver run` asks for the role of A
+//! files A APP | held-up-for A B | evicts-above A N | full-sync A: one that never ends
 //! names | name A HOST | announce A HOST | dns HOST A|none | move A PLACE | swap A B: host names, and other addresses
 //! listed A PLACE [silent]: its primary lists A there, and A answers there, too, or does not
 //! cut NODE A | heal NODE A | lease yes|no | crash leader | crash nodes | crash at POINT | failover G | reset G | show G | next G
 //! ```
 
-use cfgserver_failover::planner::{self, FailoverOptions, PlannerState};
+use cfgserver_failover::planner::{self, FailoverOptions, PlannerState, StartStep};
 use cfgserver_model::settings::{self, SettingValueKind};
-use cfgserver_model::{Address, AutoFailover, FailoverStage, GroupName, HostName, Setting, Timestamp};
+use cfgserver_model::{
+    Address, AutoFailover, FailoverStage, GroupName, HostName, Setting, StartReport, StartRole, Timestamp,
+};
 use cfgserver_state::{Command, CommandOutcome, ResetGroup, SharedSetting};
 
 use super::cluster::FakeCluster;
@@ -64,6 +67,7 @@ pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
         ["tick", ms] => cluster.tick(number(ms)),
         ["failover", name] => cluster.manual_failover(name, FailoverOptions::default()),
         ["failover", name, options @ ..] => cluster.manual_failover(name, parse_options(options)),
+        ["start", group, name, options @ ..] => start(cluster, group, name, options),
         ["reset", name] => reset(cluster, name),
         ["next", name] => next_attempt(cluster, name),
         ["show", name] => show(cluster, name),
@@ -105,6 +109,7 @@ fn redis(cluster: &mut FakeCluster, name: &str, options: &[&str]) {
             ["offset", offset] => server.offset = number(offset),
             ["priority", priority] => server.priority = number(priority),
             ["version", version] => server.version = (*version).to_owned(),
+            ["files", application] => server.files = (*application).to_owned(),
             ["disk", "none"] => server.disk = Disk::Nothing,
             ["disk", "aof"] => server.disk = Disk::AppendOnly,
             _ => panic!("what is {pair:?}?"),
@@ -203,6 +208,7 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
         ("resume", []) => server.hung = false,
         ("restart", options) => {
             server.restart(!options.contains(&"empty"));
+            server.started_at = now;
             match options.iter().position(|option| *option == "of") {
                 Some(at) => server.become_replica(address(options[at + 1]), now),
                 None if options.contains(&"alone") => server.follows = None,
@@ -215,6 +221,7 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
         }
         ("write", [count, keys @ ..]) => {
             server.offset += number::<u64>(count);
+            server.changes += 1;
             if let ["keys", keys] = keys {
                 server.keys = number(keys);
             }
@@ -223,6 +230,7 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
             server.keys = 0;
             server.offset += 20;
         }
+        ("files", [application]) => server.files = (*application).to_owned(),
         ("evicts-above", [keys]) => server.keys_max = number(keys),
         ("full-sync", []) => server.begin_endless_sync(now),
         ("stuck", [_]) => server.stuck = yes,
@@ -256,6 +264,42 @@ fn parse_options(words: &[&str]) -> FailoverOptions {
         to,
         twin: None,
         allow_old_data: words.first() == Some(&"allow-old-data"),
+    }
+}
+
+/// Prints the leader's answer to `CFG START`, and opens its failover.
+fn start(cluster: &mut FakeCluster, name: &str, instance: &str, options: &[&str]) {
+    let option = |wanted: &str| {
+        options
+            .chunks(2)
+            .find(|pair| pair[0] == wanted)
+            .map(|pair| number(pair[1]))
+    };
+    let own = cluster.server(instance).address;
+    let report = StartReport {
+        host: own.ip.to_string(),
+        port: own.port,
+        ips: vec![own.ip],
+        saved_ms: option("saved"),
+        waited_ms: option("waited").unwrap_or_default(),
+    };
+    let (group, now) = (cluster.group(name), cluster.instant());
+    cluster.refresh_info(&group);
+    match cluster.with_scene(&group, |input| {
+        planner::plan_start(input, &PlannerState::new(now), &report, now)
+    }) {
+        StartStep::FailOver(to) => {
+            let options = FailoverOptions {
+                to: Some(to),
+                allow_old_data: true,
+                ..FailoverOptions::default()
+            };
+            cluster.manual_failover(name, options);
+        }
+        StartStep::Reply(StartRole::Wait { reason }) => cluster.print(format!("wait: {reason}")),
+        StartStep::Reply(StartRole::Replica { primary, .. }) => cluster.print(format!("replica of {primary}")),
+        StartStep::Reply(role) => cluster.print(format!("{role:?}").to_lowercase()),
+        StartStep::RefreshInfo => cluster.print("ask again"),
     }
 }
 

@@ -71,8 +71,11 @@ impl FakeCluster {
                 self.read_info(sighting, address, now);
                 info = known != sighting.last_info;
             }
-            if sighting.last_info.as_ref().is_some_and(|info| info.is_streaming()) {
-                sighting.in_sync_at = Some(sighting.ok_reply_at);
+            if let Some(info) = &sighting.last_info {
+                sighting.continuity.on_replies(info, Some(sighting.ok_reply_at), now);
+            }
+            if before.is_down() && !sighting.verdict.is_down() {
+                sighting.continuity.ready_at = now;
             }
         } else {
             sighting.link = LinkState::Disconnected;
@@ -94,6 +97,9 @@ impl FakeCluster {
         if sighting.offset_history.needs_sample(&info, now) {
             Arc::make_mut(&mut sighting.offset_history).record(&info, now);
         }
+        let before = sighting.last_info.as_deref().zip(sighting.last_info_at);
+        sighting.continuity.on_info(before, &info, now);
+        sighting.dir = self.at(address).map(Server::dir).unwrap_or_default();
         sighting.last_info = Some(Arc::new(info));
         sighting.last_info_at = Some(now);
     }

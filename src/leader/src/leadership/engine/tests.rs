@@ -153,6 +153,7 @@ fn proposed(actions: &[LeaderAction<&'static str>]) -> Option<Command> {
 fn answers(actions: Actions) -> Vec<(&'static str, Result<(), WriteError>)> {
     let answers = actions.into_iter().filter_map(|action| match action {
         LeaderAction::Answer { reply, result } => Some((reply, result.map(|_| ()))),
+        LeaderAction::Tell { reply, role } => Some((reply, WriteReply::document(&role).map(|_| ()))),
         LeaderAction::Refuse { reply, why } => Some((reply, Err(why))),
         _ => None,
     });

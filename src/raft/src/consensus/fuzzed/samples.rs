@@ -66,6 +66,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
             old: None,
             promoted: false,
             ephemeral: false,
+            files: None,
         };
         let group = GroupId(1);
         let (candidate, epoch) = (address(2), 1);

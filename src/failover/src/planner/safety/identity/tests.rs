@@ -1,5 +1,5 @@
 use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
-use cfgserver_model::{ReplicaLine, Switch, Timestamp};
+use cfgserver_model::{LoadedKeys, ReplicaLine, Switch, Timestamp};
 use cfgserver_state::{Command, Entry, LEVEL, State, apply};
 
 use super::*;
@@ -12,6 +12,19 @@ fn lineage(replid: &str) -> Option<Lineage> {
         replid: replid.into(),
         replid2: None,
     })
+}
+
+fn foreign_evidence(
+    group: &Group,
+    elsewhere: &dyn FleetLookup,
+    address: Address,
+    member: &Member,
+    info: &InstanceInfo,
+) -> Option<Quarantine> {
+    match identify(group, elsewhere, (address, member), info, &DataDir::Unknown) {
+        Identity::Unrelated(why) => Some(why),
+        Identity::Member | Identity::Undecided => None,
+    }
 }
 
 fn why(address: Address, info: &InstanceInfo) -> Option<String> {
@@ -99,13 +112,10 @@ fn replication_with_unknown_instances_is_evidence_only_without_the_groups_lineag
         }));
         foreign_evidence(&group, &OtherGroup, ADDRESSES[1], &member("b"), master).is_some()
     };
-    assert!(is_foreign(&master, true));
-    master.replicas.push(ReplicaLine {
-        address: ADDRESSES[0],
-        offset: 1,
-    });
     assert!(is_foreign(&master, false));
-    assert!(!is_foreign(&master, true), "the primary follows its predecessor");
+    assert!(!is_foreign(&master, true), "a former primary keeps its replicas");
+    (follower.primary_link_up, follower.primary_link_down_ms) = (false, None);
+    assert_eq!(why(ADDRESSES[1], &follower), None, "an outdated replicaof has no link");
 }
 
 /// A replica was restarted, and Redis had saved the keeper as its primary.
@@ -182,5 +192,158 @@ fn a_strict_group_trusts_only_recorded_processes() {
     assert!(
         !strict(ADDRESSES[0], &Member::default(), "a"),
         "MONITOR vouched for its primary"
+    );
+}
+
+/// A master without a replication id of the group at the address of a replica, whose files are on record.
+struct Occupant {
+    group: Group,
+    member: Member,
+    info: InstanceInfo,
+    dir: DataDir,
+}
+
+impl Occupant {
+    fn with_files(config_file: Option<&str>, dir: &str) -> Self {
+        let files = InstanceFiles {
+            config_file: Some("/etc/redis.conf".into()),
+            dir: "/var/lib/redis".into(),
+        };
+        Self {
+            group: group(),
+            member: Member {
+                files: Some(files.into()),
+                ..member("b")
+            },
+            info: InstanceInfo {
+                config_file: config_file.map(Into::into),
+                lineage: lineage("fresh"),
+                ..healthy_info("new", Role::Primary)
+            },
+            dir: DataDir::Known(dir.into()),
+        }
+    }
+
+    fn unrelated() -> Self {
+        Self::with_files(Some("/etc/billing.conf"), "/srv/billing")
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
+        change(&mut self);
+        self
+    }
+
+    fn identity(mut self) -> Identity {
+        self.group.members.insert(ADDRESSES[1], self.member.clone());
+        identify(
+            &self.group,
+            &OtherGroup,
+            (ADDRESSES[1], &self.member),
+            &self.info,
+            &self.dir,
+        )
+    }
+
+    fn kind(self) -> Option<QuarantineKind> {
+        match self.identity() {
+            Identity::Unrelated(why) => Some(why.kind),
+            Identity::Member | Identity::Undecided => None,
+        }
+    }
+}
+
+#[test]
+fn files_tell_an_unrelated_server_from_a_member_and_the_number_of_keys_does_not() {
+    for keys in [1, 700, 100_000_000] {
+        let kind = |config_file, dir| {
+            Occupant::with_files(config_file, dir)
+                .with(|it| it.info.keys = keys)
+                .kind()
+        };
+        assert_eq!(
+            kind(Some("/etc/billing.conf"), "/srv/billing"),
+            Some(QuarantineKind::ForeignFiles)
+        );
+        assert_eq!(kind(None, "/srv/billing"), Some(QuarantineKind::ForeignFiles));
+        assert_eq!(kind(Some("/etc/redis.conf"), "/mnt/new-disk"), None);
+        assert_eq!(kind(Some("/etc/valkey.conf"), "/var/lib/redis"), None);
+    }
+}
+
+#[test]
+fn other_files_prove_nothing_while_they_are_unknown_or_other_evidence_speaks_for_the_process() {
+    let is_member = |change: fn(&mut Occupant)| Occupant::unrelated().with(change).identity() == Identity::Member;
+    assert!(is_member(|it| it.dir = DataDir::Unknown), "CONFIG is denied");
+    assert!(is_member(|it| it.member.files = None), "recorded by an earlier release");
+    assert!(is_member(|it| it.info.keys = 0), "it has nothing to lose");
+    assert!(is_member(|it| it.info.lineage = lineage("data")));
+    assert!(is_member(
+        |it| (it.info.role, it.info.primary) = (Role::Replica, Some(ADDRESSES[0]))
+    ));
+    let restored = Occupant::unrelated().with(|it| it.group.unproven = true);
+    assert_eq!(restored.identity(), Identity::Undecided);
+}
+
+/// The queue of another application is empty now and then.
+#[test]
+fn a_quarantine_for_other_files_outlasts_an_empty_moment_and_ends_with_the_return_of_the_member() {
+    let empty = |it: &mut Occupant| (it.member.quarantine, it.info.keys) = (Some(Quarantine::FOREIGN_FILES.into()), 0);
+    assert_eq!(
+        Occupant::unrelated().with(empty).kind(),
+        Some(QuarantineKind::ForeignFiles)
+    );
+    assert_eq!(Occupant::with_files(None, "/var/lib/redis").with(empty).kind(), None);
+}
+
+#[test]
+fn a_quarantine_of_an_earlier_release_stays_until_the_instance_follows_or_is_empty() {
+    let kind = |change: fn(&mut Occupant)| {
+        let stored =
+            "has keys that this group never had; if it belongs to g, this deletes its keys and adds it: redis-cli";
+        let alike = Occupant::with_files(Some("/etc/redis.conf"), "/var/lib/redis");
+        alike
+            .with(|it| it.member.quarantine = Some(stored.into()))
+            .with(change)
+            .kind()
+    };
+    assert_eq!(kind(|_| {}), Some(QuarantineKind::ForeignKeys));
+    let has_id_of_empty_file =
+        |it: &mut Occupant| (it.info.lineage, it.info.loaded) = (lineage("data"), LoadedKeys::Snapshot(0));
+    assert_eq!(kind(has_id_of_empty_file), Some(QuarantineKind::ForeignKeys));
+    assert_eq!(kind(|it| it.info.keys = 0), None);
+    assert_eq!(
+        kind(|it| (it.info.role, it.info.primary) = (Role::Replica, Some(ADDRESSES[0]))),
+        None
+    );
+}
+
+#[test]
+fn a_master_that_was_never_a_replica_or_got_keys_while_joining_is_unrelated() {
+    let alike = || Occupant::with_files(Some("/etc/redis.conf"), "/var/lib/redis");
+    let never_seen = alike().with(|it| (it.member, it.info.keys) = (Member::default(), 0));
+    assert!(matches!(never_seen.identity(), Identity::Unrelated(why) if why.starts_with(NEVER_FOLLOWED)));
+    let joining = |keys| alike().with(|it| (it.member.joining, it.member.synced, it.info.keys) = (true, false, keys));
+    assert_eq!(
+        [joining(0).kind(), joining(1).kind()],
+        [None, Some(QuarantineKind::ForeignKeys)]
+    );
+}
+
+#[test]
+fn a_replica_that_gets_other_data_by_a_host_name_is_unrelated() {
+    let mut follower = healthy_info("b", Role::Replica);
+    (follower.primary, follower.primary_host, follower.primary_port) = (None, "billing".to_owned(), 6379);
+    assert_eq!(why(ADDRESSES[1], &follower), None, "the name leads to the primary");
+    follower.lineage = lineage("other");
+    assert!(
+        why(ADDRESSES[1], &follower)
+            .unwrap()
+            .starts_with("follows billing:6379")
+    );
+    follower.sync_in_progress = true;
+    assert_eq!(
+        why(ADDRESSES[1], &follower),
+        None,
+        "its id is not that of its source yet"
     );
 }

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
-use cfgserver_model::{Group, LinkState, Sighting, StaleReason, Verdict};
+use cfgserver_model::{AofState, Group, LinkState, Sighting, StaleReason, Verdict};
 
 use super::*;
 use crate::planner::testing::scene;
@@ -52,6 +52,7 @@ fn a_replica_that_replies_again_is_waited_for() {
         healthy_info("b", Role::Replica),
     );
     (primary.keys, primary.second_offset, replica.keys) = (10, 0, 100);
+    primary.loaded = LoadedKeys::Snapshot(0);
     primary.lineage.as_mut().unwrap().replid = "fresh".into();
     let waits = |verdict| {
         let seen = Sighting {
@@ -79,7 +80,7 @@ fn is_awaited(verdict: Verdict, after_ms: DurationMs, change: impl FnOnce(&mut I
         healthy_info("restarted", Role::Primary),
         healthy_info("b", Role::Replica),
     );
-    (primary.keys, primary.primary_offset) = (0, 0);
+    (primary.keys, primary.primary_offset, primary.loaded) = (0, 0, LoadedKeys::Snapshot(0));
     primary.lineage.as_mut().unwrap().replid = "fresh".into();
     change(&mut replica);
     let now = NOW.plus(after_ms);
@@ -121,7 +122,7 @@ fn an_emptied_primary_is_replaced_by_an_old_copy_and_not_by_a_replica_that_has_n
     let replaces = |change: fn(&mut InstanceInfo, &mut Member)| {
         more(|primary, replica, known| {
             (primary.keys, primary.primary_offset, primary.second_offset) = (0, 0, 0);
-            primary.lineage.as_mut().unwrap().replid2 = None;
+            (primary.lineage.as_mut().unwrap().replid2, primary.loaded) = (None, LoadedKeys::Snapshot(0));
             change(replica, known);
         })
     };
@@ -183,13 +184,13 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
     };
     assert!(restarted(LoadedKeys::Snapshot(0), |_, _| {}));
     assert!(
-        restarted(LoadedKeys::Snapshot(0), |primary, _| primary.keys = 101),
-        "the keys of its first seconds"
+        restarted(LoadedKeys::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) =
+            (5_000, 119)),
+        "the number of new keys proves nothing"
     );
     assert!(
-        !restarted(LoadedKeys::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) =
-            (101, 6)),
-        "more than it would get back"
+        !restarted(LoadedKeys::Snapshot(0), |primary, _| primary.uptime_s = 121),
+        "it has served for longer than accept-loss-after-milliseconds"
     );
     let other =
         |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.lineage.as_mut().unwrap().replid = "fresh".into();
@@ -210,9 +211,10 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
         restarted(LoadedKeys::Snapshot(65), |_, _| {}),
         "its snapshot is from before the first replica came"
     );
-    assert!(restarted(LoadedKeys::AtLeast(0), |_, _| {}), "before Redis 7.0");
-    assert!(!restarted(LoadedKeys::AtLeast(0), |primary, _| primary.keys = 80));
-    assert!(!restarted(LoadedKeys::AtLeast(0), |primary, _| primary.uptime_s = 60));
+    assert!(
+        !restarted(LoadedKeys::AtLeast(0), |_, _| {}),
+        "before Redis 7.0, it may have loaded and changed them"
+    );
     assert!(!restarted(LoadedKeys::AtLeast(1), |_, _| {}));
     assert!(!restarted(LoadedKeys::Unknown, |_, _| {}), "an append-only file");
 }
@@ -260,7 +262,8 @@ fn writes_to_a_replica_that_was_promoted_by_hand_count_if_it_has_all_that_the_pr
                 replid: "its own".into(),
                 replid2: Some("data".into()),
             });
-            known.promoted = promoted_abroad;
+            (known.promoted, known.old) = (promoted_abroad, Some(StaleReason::Restarted));
+            replica.unsaved_changes = 1;
         })
     };
     assert!(wrote(51, false));
@@ -268,30 +271,28 @@ fn writes_to_a_replica_that_was_promoted_by_hand_count_if_it_has_all_that_the_pr
     assert!(!wrote(51, true), "it is left alone in its region");
 }
 
-/// Redis before 7.0, and every one that has loaded an append-only file.
+/// Redis before 7.0, and every one that has loaded an append-only file. Workers may have finished the jobs, or the keys have expired.
 #[test]
-fn without_an_offset_only_clearly_fewer_keys_count() {
-    let fewer = |keys: u64, change: fn(&mut InstanceInfo, &mut Member)| {
-        more(|primary, replica, known| {
-            (primary.keys, primary.second_offset) = (keys, 0);
+fn without_a_position_a_primary_stays_unless_it_loaded_nothing() {
+    let is_replaced = |is_ephemeral, change: fn(&mut InstanceInfo, &mut InstanceInfo)| {
+        let mut group = group();
+        group
+            .members
+            .values_mut()
+            .for_each(|member| member.ephemeral = is_ephemeral);
+        more_in(group, |primary, replica, _| {
+            (primary.keys, primary.second_offset, primary.loaded) = (0, 0, LoadedKeys::AtLeast(0));
             primary.lineage.as_mut().unwrap().replid2 = None;
-            change(replica, known);
+            change(primary, replica);
         })
     };
-    assert!(fewer(74, |_, _| {}));
-    assert!(!fewer(75, |_, _| {}));
-    let volatile = |replica: &mut InstanceInfo, _: &mut Member| {
-        (replica.volatile_keys, replica.primary_link_down_ms) = (90, Some(60_000));
-    };
-    assert!(!fewer(10, volatile), "they may have expired");
-    assert!(
-        !fewer(10, |replica, _| replica.volatile_keys = 90),
-        "also within seconds"
-    );
-    assert!(!fewer(10, |_, known| known.old = Some(StaleReason::Restarted)));
-    assert!(
-        !fewer(10, |replica, _| replica.run_id =
-            cfgserver_model::RunId::new("restarted too")),
-        "nobody knows how old its keys are"
-    );
+    assert!(is_replaced(false, |_, _| {}), "no keys and no changes");
+    assert!(!is_replaced(false, |_, replica| replica.volatile_keys = replica.keys));
+    assert!(!is_replaced(false, |primary, _| primary.unsaved_changes = 100));
+    assert!(is_replaced(true, |primary, _| (
+        primary.keys,
+        primary.unsaved_changes
+    ) = (500, 500)));
+    assert!(is_replaced(false, |primary, _| primary.aof = AofState::Created));
+    assert!(!is_replaced(false, |primary, _| primary.aof = AofState::InUse));
 }

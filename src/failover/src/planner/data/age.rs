@@ -1,0 +1,238 @@
+//! Determines for how long the primary took writes that a member lacks. Data is as old as its offset or its link shows; an append-only
+//! file is as old as the moment when its member was last in sync or the primary. Every figure is a lower bound.
+
+use cfgserver_model::{AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason};
+
+use crate::planner::data::ObservedReplica;
+use crate::planner::data::freshness::{SHORT_GAP_MS, has_replicated, is_restarted};
+use crate::planner::data::missing_keys::{PING_BYTES, is_only_pings};
+use crate::planner::plan_builder::PlanBuilder;
+
+/// The spread of a time that Redis reports in whole seconds.
+pub(crate) const ROUNDING_MS: DurationMs = 2 * InstanceInfo::LINK_ROUNDING_MS;
+/// Instances that are stopped together end this far apart.
+const TOGETHER_MS: DurationMs = 250;
+
+/// The last writes that a member lacks, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Gap {
+    /// The member was connected to the end.
+    None,
+    /// The member left earlier, and the primary was not seen to take a write since.
+    Idle,
+    Known(DurationMs),
+    Unknown,
+}
+
+pub(crate) fn gap(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Gap {
+    let (info, until) = (replica.info, current_until(builder, replica));
+    let away_ms = until
+        .zip(primary_end(builder, replica))
+        .map(|(until, end)| end.since(until));
+    let (is_from_files, lag_ms) = (is_from_files(builder, replica), lag_ms(builder, replica));
+    let is_dated = if info.aof == AofState::InUse {
+        away_ms.is_some()
+    } else {
+        is_sampled(builder, info)
+    };
+    let gap = match away_ms
+        .unwrap_or_default()
+        .max(if is_from_files || lag_ms > SHORT_GAP_MS {
+            lag_ms
+        } else {
+            0
+        }) {
+        _ if is_from_files && !is_dated => Gap::Unknown,
+        ..=TOGETHER_MS => Gap::None,
+        _ if is_idle_since(builder, info, until) => Gap::Idle,
+        ms => Gap::Known(ms),
+    };
+    // A primary that was made a replica has everything, and is reinstated during the wait.
+    let is_demoted = builder.state.demoted.is_some() && builder.accepts_commands(builder.group.primary);
+    if is_demoted && (is_from_files || gap > Gap::Idle) {
+        Gap::Unknown
+    } else {
+        gap
+    }
+}
+
+/// Whether the process has only what it loaded when it started.
+pub(crate) fn is_from_files(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
+    is_restarted(builder, replica) && !has_replicated(replica.info)
+}
+
+/// Returns the latest moment at which the member can have had every write.
+pub(crate) fn current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
+    let ObservedReplica { address, member, info } = replica;
+    let (group, seen, (_, read_at)) = (builder.group, builder.sighting(address)?, builder.info(address)?);
+    let replaced_at = group
+        .switches_from(address)
+        .next_back()
+        .map(|switch| builder.instant_of(switch.at));
+    // A node that started later does not know whether the member has been in sync since.
+    let replaced_at = replaced_at.filter(|at| seen.watched_since <= *at || !is_from_files(builder, replica));
+    let marked_at = match member.old {
+        Some(StaleReason::Since(since)) => Some(builder.instant_of(since)),
+        _ => None,
+    };
+    // An idle primary sends only a PING every ten seconds, so the silence of a link means nothing by itself.
+    let received = info.received_until(read_at);
+    let received = received.map(|at| {
+        if info.primary_link_up && !is_outrun(builder, info) {
+            builder.now
+        } else {
+            at
+        }
+    });
+    let until = received.or(seen.continuity.in_sync_at.max(replaced_at)).or(marked_at)?;
+    let Some(last) = group.switches.last() else {
+        return Some(until);
+    };
+    let switched_at = builder.instant_of(last.at);
+    let has_left_stream = last
+        .fork
+        .as_ref()
+        .zip(info.position())
+        .is_some_and(|(fork, at)| fork.replid == at.replid);
+    // Nothing was written during the outage that led to a failover.
+    let outage_ms = if last.automatic {
+        group.config.effective_down_after_ms() + ROUNDING_MS
+    } else {
+        0
+    };
+    let is_at_switch = until.plus(outage_ms) >= switched_at && (until < switched_at || has_left_stream);
+    Some(if is_at_switch { switched_at } else { until })
+}
+
+/// Returns the last moment at which the primary is known to have served.
+fn primary_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
+    let group = builder.group;
+    let served_at = builder.sighting(group.primary)?.continuity.served_at;
+    // Replicas in other regions may be connected to a keeper, which outlives the primary.
+    let near = group
+        .replicas()
+        .filter(|(other, _)| !builder.input.fleet.are_apart(group.primary, **other));
+    let heard = near.filter_map(|(other, _)| {
+        let (other, read_at) = builder
+            .info(*other)
+            .filter(|(other, _)| other.primary == Some(group.primary))?;
+        let is_ahead = other.primary_link_up && other.data_offset() > replica.info.data_offset();
+        let until = other
+            .received_until(read_at)
+            .filter(|_| is_ahead || served_at.is_none())?;
+        Some(until.minus(ROUNDING_MS))
+    });
+    let switched_at = group.switches.last().map(|last| builder.instant_of(last.at));
+    let lost_at = group
+        .outage
+        .as_ref()
+        .map_or(builder.now, |outage| builder.instant_of(outage.since));
+    let end = served_at.max(switched_at).max(heard.max().map(|at| at.min(lost_at)))?;
+    let read_at = builder.info(replica.address).filter(|(info, _)| info.primary_link_up);
+    Some(read_at.map_or(end, |(_, read_at)| end.min(read_at)))
+}
+
+/// Whether any member showed more writes of the same stream.
+fn is_outrun(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
+    let others = builder
+        .group
+        .members
+        .keys()
+        .filter_map(|address| builder.info(*address)?.0.position());
+    let mut both = others.flat_map(|other| positions(info).map(move |own| (own, other.clone())));
+    both.any(|(own, other)| {
+        own.replid == other.replid && !other.offset.saturating_sub(own.offset).is_multiple_of(PING_BYTES)
+    })
+}
+
+/// Whether the primary's last INFO is from after `since`, and no write that the member lacks was seen.
+fn is_idle_since(builder: &PlanBuilder<'_>, info: &InstanceInfo, since: Option<Instant>) -> bool {
+    let primary = builder
+        .sighting(builder.group.primary)
+        .filter(|seen| seen.last_info_at >= since);
+    let Some((primary, end)) = primary.and_then(|seen| Some((seen, seen.last_info.as_ref()?.position()?))) else {
+        return false;
+    };
+    let in_file = since.filter(|_| info.aof == AofState::InUse);
+    let in_file = in_file.and_then(|at| primary.offset_history.offset_at(&end.replid, at));
+    let offset = positions(info)
+        .find(|own| own.replid == end.replid)
+        .map(|own| own.offset)
+        .or(in_file);
+    offset.is_some_and(|offset| wrote_only_pings(primary, &ReplicationPosition { offset, ..end }))
+        && !is_outrun(builder, info)
+}
+
+/// Whether the samples of a primary's stream show nothing but PINGs after a position.
+fn wrote_only_pings(primary: &Sighting, ReplicationPosition { replid, offset }: &ReplicationPosition) -> bool {
+    let (history, until) = (&primary.offset_history, primary.ok_reply_at);
+    let since = history.first_exceeded_at(replid, *offset).unwrap_or(until);
+    let written = history.offset_at(replid, primary.last_info_at.unwrap_or(until));
+    written.is_some_and(|written| is_only_pings(written.saturating_sub(*offset), until.since(since)))
+}
+
+/// Whether the data lacks only PINGs of a stream that this node has sampled, which may have ended with a restart of the primary.
+pub(super) fn lacks_only_pings(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
+    builder
+        .sighting(builder.group.primary)
+        .is_some_and(|primary| positions(info).any(|at| wrote_only_pings(primary, &at)))
+}
+
+/// Whether a snapshot can be dated: this node sampled the primary's stream before it was taken, or it reaches the last switch.
+fn is_sampled(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
+    let (group, seen) = (builder.group, builder.sighting(builder.group.primary));
+    let fork = group
+        .switches
+        .last()
+        .and_then(|last| Some(last.fork.as_ref()?.position()));
+    let is_dated = |ReplicationPosition { replid, offset }| {
+        let earlier = seen.and_then(|seen| {
+            let exceeded_at = seen.offset_history.first_exceeded_at(&replid, offset);
+            seen.offset_history
+                .offset_at(&replid, exceeded_at.map_or(builder.now, |at| at.minus(1)))
+        });
+        earlier.is_some()
+            || fork
+                .as_ref()
+                .is_some_and(|fork| fork.replid == replid && fork.offset <= offset)
+    };
+    positions(info).any(is_dated) || lacks_only_pings(builder, info)
+}
+
+/// Returns where the data ends in each stream that a primary may have had: its own, and the one it
+/// forked from.
+fn positions(info: &InstanceInfo) -> impl Iterator<Item = ReplicationPosition> {
+    let fork = info.fork_position().map(|fork| ReplicationPosition {
+        offset: fork.offset.min(info.data_offset()),
+        ..fork
+    });
+    info.position().into_iter().chain(fork)
+}
+
+/// Returns the member's replication lag by the samples of the primary's offset. Also detects a replica that stalled, or
+/// whose packets were dropped, while its link is up.
+pub(super) fn lag_ms(
+    builder: &PlanBuilder<'_>,
+    ObservedReplica { address, info, .. }: ObservedReplica<'_>,
+) -> DurationMs {
+    let group = builder.group;
+    let Some(primary) = builder.sighting(group.primary) else {
+        return 0;
+    };
+    let read_at = builder.info(address).map_or(builder.now, |(_, at)| at);
+    // Offsets continue over switches: a snapshot from an earlier timeline lacks what came later in the present one.
+    let is_earlier = |at: &ReplicationPosition| group.histories.contains(&at.replid);
+    let earlier = positions(info).find(is_earlier).zip(group.primary_lineage());
+    let continued = earlier.map(|(at, present)| ReplicationPosition {
+        replid: present.replid.clone(),
+        ..at
+    });
+    let lag = positions(info)
+        .chain(continued)
+        .find_map(|ReplicationPosition { replid, offset }| {
+            let since = primary.offset_history.first_exceeded_at(&replid, offset)?;
+            let until = primary.offset_history.ended_at(&replid).unwrap_or(primary.ok_reply_at);
+            Some(until.min(read_at).since(since))
+        });
+    lag.unwrap_or_default()
+}

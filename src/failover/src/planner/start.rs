@@ -1,0 +1,174 @@
+//! Decides in which role `cfgserver run` starts its instance. The parent knows, before Redis listens, that the previous process has ended
+//! and what is on its disk, so a primary with less data is replaced before any replica can resync from it.
+
+use cfgserver_model::{Address, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, Verdict};
+
+use crate::planner::candidates::home;
+use crate::planner::data::age::{self, Gap};
+use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::{Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
+
+/// Maximum age of the INFO by which replicas are ranked.
+const FRESH_MS: DurationMs = 2_000;
+/// How long a new leader may take to try each replica.
+const PROBED_MS: DurationMs = 3_000;
+/// How long the replicas of a group that was stopped entirely let its primary start first, which spares the group a failover.
+const PRIMARY_FIRST_MS: DurationMs = 10_000;
+
+/// The leader's next step for an instance that asks for its role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StartStep {
+    Reply(StartRole),
+    /// Read the INFO of all members, and let the instance ask again.
+    RefreshInfo,
+    /// Promote this replica. The instance starts as its replica when it asks again.
+    FailOver(Address),
+}
+
+pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &StartReport, now: Instant) -> StartStep {
+    let (builder, group) = (PlanBuilder::new(input, memory, now), input.group);
+    if group.failover.as_ref().is_some_and(Failover::is_undecided) {
+        return wait("a failover is in progress");
+    }
+    if !report.is_member(group, group.primary) {
+        return StartStep::Reply(role_of_replica(&builder, report));
+    }
+    let is_running = answers(&builder, group.primary);
+    if is_running && report.has_address(group.primary) {
+        return wait(format!(
+            "another process is running as the primary at {}",
+            group.primary
+        ));
+    }
+    if replicas(&builder).any(|(address, _)| lacks_fresh_info(&builder, *address, report)) {
+        return StartStep::RefreshInfo;
+    }
+    // A primary that follows its successor is proof enough to adopt that switch.
+    let successor = proven::successor(&builder, None).filter(|_| group.unproven);
+    if let Some((primary, (info, _))) = successor.and_then(|address| Some((address, builder.info(address)?))) {
+        let run_id = info.run_id.clone();
+        return StartStep::Reply(StartRole::Replica { primary, run_id });
+    }
+    let step = match report.saved_ms {
+        Some(saved_ms) => newer_replica(&builder, now.minus(saved_ms)).map(StartStep::FailOver),
+        None => instead_of_empty_primary(&builder, report),
+    };
+    step.unwrap_or_else(|| {
+        if is_running {
+            return wait(format!("the previous primary is still running at {}", group.primary));
+        }
+        StartStep::Reply(StartRole::Primary)
+    })
+}
+
+fn wait(reason: impl Into<String>) -> StartStep {
+    StartStep::Reply(StartRole::wait(reason))
+}
+
+fn answers(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    builder.is_connected(address) && builder.sees_up(address)
+}
+
+fn replicas<'a>(builder: &PlanBuilder<'a>) -> impl Iterator<Item = (&'a Address, &'a Member)> + use<'a> {
+    builder
+        .group
+        .replicas()
+        .filter(|(_, member)| member.quarantine.is_none())
+}
+
+/// Whether a replica may answer, and has not since the primary's process ended.
+fn lacks_fresh_info(builder: &PlanBuilder<'_>, address: Address, report: &StartReport) -> bool {
+    let since = builder.now.minus(report.waited_ms.min(FRESH_MS));
+    let is_untried = builder.sighting(address).is_none_or(|seen| {
+        seen.verdict == Verdict::Unknown && !seen.refused && builder.now.since(seen.watched_since) < PROBED_MS
+    });
+    is_untried || answers(builder, address) && builder.info(address).is_none_or(|(_, at)| at < since)
+}
+
+fn role_of_replica(builder: &PlanBuilder<'_>, report: &StartReport) -> StartRole {
+    let (group, has_files) = (builder.group, report.saved_ms.is_some());
+    if has_files
+        && report.waited_ms < PRIMARY_FIRST_MS
+        && !group.members.keys().any(|address| answers(builder, *address))
+    {
+        return StartRole::wait("the whole group is down: waiting for its primary to start first");
+    }
+    // The nodes protect only the data of instances that they know. The address of a primary that is down may be reused.
+    let is_known = group.replicas().any(|(address, _)| report.is_member(group, *address));
+    let primary = builder
+        .info(group.primary)
+        .filter(|_| builder.is_connected(group.primary));
+    match primary {
+        Some((info, _)) if info.keys > 0 || is_known && builder.state.emptied_at().is_none() || !has_files => {
+            StartRole::Replica {
+                primary: group.primary,
+                run_id: info.run_id.clone(),
+            }
+        }
+        _ => StartRole::Detached,
+    }
+}
+
+/// Returns the replica that kept running, if it was connected to the end or past the time at which the primary last saved. Replicas that
+/// restarted are compared by their offsets once the primary runs.
+fn newer_replica(builder: &PlanBuilder<'_>, saved_at: Instant) -> Option<Address> {
+    let purpose = SelectionPurpose::Forced;
+    let mut eligible = select(builder.input, builder.state, purpose, builder.now)
+        .eligible
+        .into_iter();
+    eligible.find(|address| {
+        let (Some(member), Some((info, _))) = (builder.group.members.get(address), builder.info(*address)) else {
+            return false;
+        };
+        let replica = ObservedReplica {
+            address: *address,
+            member,
+            info: &info,
+        };
+        let is_newer = match data::grade_data(builder, purpose, replica) {
+            Ok(DataGrade::Current) => true,
+            // The process that no node saw is the one that wrote the primary's files.
+            Ok(DataGrade::Unverified) if age::gap(builder, replica) == Gap::None => true,
+            Ok(DataGrade::Recent | DataGrade::Incomplete | DataGrade::Behind | DataGrade::Unverified) => {
+                age::current_until(builder, replica).is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
+            }
+            _ => false,
+        };
+        is_newer
+            && info.role == Role::Replica
+            && !age::is_from_files(builder, replica)
+            && home::check(builder, *address).is_ok()
+    })
+}
+
+/// Returns what to do while any replica has keys, or may return with them.
+fn instead_of_empty_primary(builder: &PlanBuilder<'_>, report: &StartReport) -> Option<StartStep> {
+    let group = builder.group;
+    let selection = select(builder.input, builder.state, SelectionPurpose::Emptied, builder.now);
+    let has_keys = |address: &Address| {
+        builder
+            .info(*address)
+            .is_some_and(|(info, _)| info.keys > 0 || info.loading)
+    };
+    if let Some(address) = selection.eligible.iter().copied().find(has_keys) {
+        return Some(StartStep::FailOver(address));
+    }
+    let mut ineligible = selection.ineligible.iter().filter(|(address, why)| {
+        builder.is_connected(**address) && !matches!(why, Ineligible::Quarantined(_) | Ineligible::StaleSyncFile)
+    });
+    if let Some((address, why)) = ineligible.find(|(address, _)| has_keys(address)) {
+        return Some(wait(format!(
+            "this primary has no data, and {address} cannot be promoted yet: {why}"
+        )));
+    }
+    let is_overdue = group
+        .config
+        .accept_loss_after_ms
+        .is_some_and(|ms| report.waited_ms >= ms);
+    let (address, _) =
+        replicas(builder).find(|(address, member)| waiting::has_keys_on_disk(builder, **address, member))?;
+    (!is_overdue).then(|| {
+        wait(format!("this primary has no data: waiting for the replicas, which may have it, such as {address} (accept-loss-after-milliseconds)"))
+    })
+}
