@@ -99,9 +99,13 @@ impl Startup<'_> {
             Some(StartRole::Primary) => Role::Primary,
             Some(StartRole::Detached) => Role::Detached,
             Some(StartRole::Replica { primary, run_id }) => {
-                ensure!(group.primary.address == primary, "a failover is in progress");
+                // After a restore of the nodes, the primary may be on record as a replica.
+                let mut members = std::iter::once(&group.primary).chain(&group.replicas);
+                let Some(member) = members.find(|member| member.address == primary) else {
+                    bail!("the primary has just moved");
+                };
                 // The address may lead to another process from here.
-                match self.inspect(&group.primary).await? {
+                match self.inspect(member).await? {
                     Some(info) if info.run_id == run_id.as_str() => Role::ReplicaOf(primary),
                     _ => Role::Detached,
                 }

@@ -4,7 +4,7 @@
 use cfgserver_model::{FailoverKind, Group, NodeId};
 
 use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
-use super::{Invariant, Scene};
+use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
 use crate::redis::{Replica, Server};
 
@@ -18,13 +18,26 @@ pub(super) fn stale_after_ms(group: &Group) -> u64 {
     (AWAY_DOWN_AFTERS * silence_ms).max(LAG_MS) + silence_ms
 }
 
+/// Returns when the primary last replied to this node, or when it fell silent for a quorum, if that was earlier.
+fn heard_at(scene: &dyn Scene, node: NodeId, group: &Group) -> Option<u64> {
+    let pong_at = |node| scene.received(node, group.id, group.primary).pong_at;
+    let mut all = Vec::from_iter(
+        nodes(scene)
+            .filter(|node| node.running)
+            .filter_map(|node| pong_at(node.id)),
+    );
+    all.sort_unstable();
+    let quorum_at = all.get(group.config.quorum as usize - 1);
+    pong_at(node).map(|own| quorum_at.map_or(own, |at| own.min(*at)))
+}
+
 /// For how long the primary took writes that a replica lacks, as far as a node must know that from the replies of both.
 pub(super) fn known_gap_ms(scene: &dyn Scene, node: NodeId, group: &Group, replica: &Server) -> Option<u64> {
     let fleet = scene.fleet();
     let (who, primary) = fleet.at(replica.address).zip(fleet.member(group, group.primary))?;
     let is_related = fleet.origin_of_data(who) == fleet.origin_of_data(primary);
     let missed = fleet.missed_writes(who, primary).filter(|_| is_related)?;
-    let until = missed.last.min(scene.received(node, group.id, group.primary).pong_at?);
+    let until = missed.last.min(heard_at(scene, node, group)?);
     // A process shows when it lost its link. The age of a file is known only from the samples that were taken before.
     let since = match replica.disconnected_at {
         Some(lost_at) if replica.was_in_sync => missed.first.max(lost_at) + KNOWN_MS,
@@ -72,8 +85,8 @@ impl Invariant for OldData {
             return Ok(());
         };
         scene.judges("a failover waits for a known gap");
-        let heard_at = scene.received(*node, group.id, group.primary).pong_at;
-        let since = missed.last.min(heard_at.unwrap_or_default()).max(server.started_at);
+        let heard_at = heard_at(scene, *node, group).unwrap_or_default();
+        let since = missed.last.min(heard_at).max(server.started_at);
         let (waited_ms, due_ms) = (
             scene.now() - since,
             gap_ms.min(group.config.accept_loss_after_ms.unwrap_or(u64::MAX)),

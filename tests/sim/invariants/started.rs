@@ -32,8 +32,10 @@ impl Invariant for Started {
         scene.judges(self.name());
         let has_more = |who: &Index| {
             let replica = &fleet.servers[*who];
-            let was_connected =
-                replica.follows.is_some() && fleet.in_sync_at(*who) >= own.stopped_at && replica.priority > 0;
+            let was_connected = replica.follows.is_some()
+                && !replica.link_up()
+                && fleet.in_sync_at(*who) >= own.stopped_at
+                && replica.priority > 0;
             let is_copy = replica.running && replica.was_in_sync && !replica.is_stranger && replica.home == own.home;
             let is_better = own.offset == 0 || was_connected && fleet.missed_writes(*server, *who).is_some();
             is_copy && fleet.keys(*who) > 0 && is_better

@@ -175,7 +175,11 @@ fn unproven_restart(group: &Group, primary: Option<&Sighting>) -> Option<String>
     let started_at = seen
         .last_info_at?
         .minus(info.uptime_s.saturating_add(1).saturating_mul(1_000));
-    let is_restarted = started_at > seen.watched_since && !group.histories.is_empty();
+    let was_promoted = group
+        .switches
+        .last()
+        .is_some_and(|last| last.to_run_id.as_ref() == Some(&info.run_id));
+    let is_restarted = started_at > seen.watched_since && !group.histories.is_empty() && !was_promoted;
     let is_silent = info.role == Role::Primary && info.fork_position().is_none() && !info.loaded_nothing();
     (is_restarted && is_silent).then(|| {
         "the primary has restarted, and Redis does not show whether its files had every write: it stays, as under Sentinel".to_owned()

@@ -11,7 +11,7 @@ use crate::planner::data::missing_keys::PING_BYTES;
 use crate::planner::safety::identity::same_replid;
 
 /// The reason given when diverged writes are unknown because the process is gone.
-const RESTARTED: &str = "it was restarted";
+pub(super) const RESTARTED: &str = "it was restarted";
 
 /// The writes that exist only on one stray or former primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,7 +145,10 @@ pub fn surplus_report(
     primary: Option<&InstanceInfo>,
     wall: Timestamp,
 ) -> Option<LostWrites> {
-    let ReplicaSurplus { switch, bytes } = surplus_of_replica(group, own, primary)?;
+    let (switch, bytes) = surplus_of_replica(group, own, primary)?;
+    // A former primary may restart before it has streamed from its successor.
+    let left = group.switches.last().filter(|last| last.from == address);
+    let streamed = streamed.or(left.and_then(|last| Some(&*last.fork.as_ref()?.replid)));
     if bytes.is_none()
         && own.data_offset() <= InstanceInfo::NO_OFFSET
         && streamed.is_some_and(|id| is_passed_on(group, id))
@@ -182,26 +185,18 @@ pub fn surplus_report(
     })
 }
 
-/// Writes that a replica may have received from a former primary and that the current primary
-/// lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ReplicaSurplus {
-    /// The switch that left them behind.
-    switch: Option<Revision>,
-    /// Their size in the replication stream; `None` if the fork point is unknown.
-    bytes: Option<u64>,
-}
-
-/// Returns the writes that a replica has or may have, and the primary lacks.
-fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<ReplicaSurplus> {
+/// Returns the switch that left a replica with writes that the primary may lack, and their bytes if the fork is known.
+fn surplus_of_replica(
+    group: &Group,
+    own: &InstanceInfo,
+    primary: Option<&InstanceInfo>,
+) -> Option<(Option<Revision>, Option<u64>)> {
     let Some((end, present)) = own.position().zip(group.primary_lineage()) else {
-        // Redis before 4.0 shows no fork. Only an automatic failover has compared the offsets, after the last write.
-        let left = group
-            .switches
-            .last()
-            .filter(|last| !last.automatic && own.primary == Some(last.from))?;
+        // Redis before 4.0 shows no fork: a replica that has not synced since the last switch may have more.
+        let has_synced = |last: &&Switch| own.primary_link_up && own.primary != Some(last.from);
+        let left = group.switches.last().filter(|last| !has_synced(last))?;
         let switch = Some(left.revision);
-        return (own.keys > 0 && own.run_id.is_real()).then_some(ReplicaSurplus { switch, bytes: None });
+        return (own.keys > 0 && own.run_id.is_real()).then_some((switch, None));
     };
     if own.keys == 0 || end.replid == present.replid {
         return None;
@@ -226,7 +221,7 @@ fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&Instan
     // No write is as short as one PING, but many are as long as two or three.
     let has_some = bytes.map_or(may_have_some, |bytes| bytes > PING_BYTES);
     let switch = switch.map(|switch| switch.revision);
-    has_some.then_some(ReplicaSurplus { switch, bytes })
+    has_some.then_some((switch, bytes))
 }
 
 #[cfg(test)]
@@ -369,8 +364,7 @@ mod tests {
                 .unwrap()
                 .lineage
                 .clone_from(&second.lineage);
-            let found = surplus_of_replica(&group, &replica, Some(&second));
-            found.map(|found| (found.switch, found.bytes))
+            surplus_of_replica(&group, &replica, Some(&second))
         };
         let switch = || vec![switched(5, Some(("first", 101)))];
         assert_eq!(surplus(switch(), "first", 150), Some((Some(5), Some(50))));

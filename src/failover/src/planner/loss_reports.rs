@@ -1,10 +1,11 @@
 //! Reports losses that no order of the leader causes, once per process. Those that an order causes are counted before it is sent, in
 //! `cfgserver_leader::conversations::lost_writes`.
 
-use cfgserver_model::{Failover, LostWrites, Member, Role, WriteLoss};
+use cfgserver_model::{Address, Failover, LostWrites, Member, Role, RunId, WriteLoss};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
-use crate::planner::diverged_writes::surplus_report;
+use crate::planner::data::missing_keys::PING_BYTES;
+use crate::planner::diverged_writes::{RESTARTED, surplus_report};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returned_primary::InitialData;
 
@@ -17,22 +18,67 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     {
         return;
     }
-    let report = group
-        .replicas()
-        .filter(|(_, member)| member.quarantine.is_none())
-        .find_map(|(address, _)| {
-            let (info, _) = builder
-                .info(*address)
-                .filter(|(info, _)| info.role == Role::Replica && !info.primary_link_up)?;
-            let (primary, _) = builder
-                .info(group.primary)
-                .filter(|_| builder.state.suspect_primary.is_none())?;
-            let lost = surplus_report(group, (*address, &info), None, Some(&primary), builder.input.times.wall)?;
-            let is_proven = matches!(lost.loss, WriteLoss::Unknown { bytes_max: Some(_), .. });
-            report(builder, lost).filter(|_| is_proven && info.primary.is_none_or(|source| source == group.primary))
-        });
-    if let Some(command) = report {
+    let members = || group.replicas().filter(|(_, member)| member.quarantine.is_none());
+    let report = members().find_map(|(address, _)| {
+        let (info, _) = builder
+            .info(*address)
+            .filter(|(info, _)| info.role == Role::Replica && !info.primary_link_up)?;
+        let (primary, _) = builder
+            .info(group.primary)
+            .filter(|_| builder.state.suspect_primary.is_none())?;
+        let lost = surplus_report(group, (*address, &info), None, Some(&primary), builder.input.times.wall)?;
+        let is_proven = matches!(lost.loss, WriteLoss::Unknown { bytes_max: Some(_), .. });
+        report(builder, lost).filter(|_| is_proven && info.primary.is_none_or(|source| source == group.primary))
+    });
+    if let Some(command) =
+        report.or_else(|| members().find_map(|(address, member)| former_primary(builder, *address, member)))
+    {
         builder.propose(command);
+    }
+}
+
+/// Returns the report on a former primary that has just restarted as a replica, and was seen past the fork before. Its new process may
+/// show no position, or have resynced already.
+fn former_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Command> {
+    let (info, _) = builder
+        .info(address)
+        .filter(|(info, _)| info.role == Role::Replica && member.was_restarted(info))?;
+    let switch = builder
+        .group
+        .switches_from(address)
+        .next_back()
+        .filter(|switch| switch.from_run_id == member.run_id)?;
+    let fork = switch.fork.as_ref()?.position();
+    let last = builder
+        .sighting(address)?
+        .offset_history
+        .key_counts(&fork.replid)
+        .last()?;
+    let is_reported = builder
+        .group
+        .lost
+        .as_ref()
+        .is_some_and(|known| known.switch == Some(switch.revision));
+    let lost = LostWrites {
+        switch: Some(switch.revision),
+        ..unknown_loss(builder, (address, &info.run_id), RESTARTED)
+    };
+    report(builder, lost)
+        .filter(|_| !is_reported && !last.offset.saturating_sub(fork.offset).is_multiple_of(PING_BYTES))
+}
+
+fn unknown_loss(builder: &PlanBuilder<'_>, (instance, run_id): (Address, &RunId), why: &str) -> LostWrites {
+    LostWrites {
+        instance,
+        at: builder.input.times.wall,
+        loss: WriteLoss::Unknown {
+            why: why.into(),
+            bytes_max: None,
+        },
+        saved: None,
+        kept: None,
+        switch: None,
+        run_id: Some(run_id.clone()),
     }
 }
 
@@ -44,19 +90,15 @@ pub(super) fn emptied_primary(builder: &PlanBuilder<'_>, updated: Option<&Member
         .as_ref()
         .zip(builder.group.primary_member())?;
     let stays = updated?.run_id.as_ref() == Some(&suspect.run_id);
-    let lost = LostWrites {
-        instance: builder.group.primary,
-        at: builder.input.times.wall,
-        loss: WriteLoss::Unknown {
-            why: "it restarted without its keys, and no replica could take over".into(),
-            bytes_max: None,
-        },
-        saved: None,
-        kept: None,
-        switch: None,
-        run_id: Some(suspect.run_id.clone()),
-    };
-    report(builder, lost).filter(|_| stays && recorded.non_empty && suspect.began_with == InitialData::Nothing)
+    let why = "it restarted without its keys, and no replica could take over";
+    let lost = unknown_loss(builder, (builder.group.primary, &suspect.run_id), why);
+    // Redis before 7.0 looks the same when all its keys have expired.
+    let samples = builder.sighting(builder.group.primary).zip(recorded.lineage.as_ref());
+    let last = samples.and_then(|(seen, lineage)| seen.offset_history.key_counts(&lineage.replid).last());
+    let had_lasting_keys = last.is_some_and(|count| count.keys > count.volatile_keys);
+    let is_emptied =
+        suspect.began_with == InitialData::Nothing || suspect.began_with == InitialData::Blank && had_lasting_keys;
+    report(builder, lost).filter(|_| stays && recorded.non_empty && is_emptied)
 }
 
 fn report(builder: &PlanBuilder<'_>, lost: LostWrites) -> Option<Command> {

@@ -313,7 +313,8 @@ pub(super) fn kept_its_data(
     let is_origin = builder
         .info(primary)
         .is_none_or(|(primary, _)| primary.role == Role::Primary);
-    let has_copied_primary = freshness::has_replicated(info) && info.primary == Some(primary) && is_origin;
+    let has_copied_primary = freshness::has_replicated(info)
+        && (info.primary == Some(primary) && is_origin || builder.group.shares_history_with(info));
     // A quarantined instance may have copied an unrelated server, and its files do not say whose data they have.
     data_descends(builder.group, member, info)
         || member.quarantine.is_none() && (has_copied_primary || loaded_its_files(builder, address, member, info))

@@ -1,7 +1,9 @@
 //! Decides in which role `cfgserver run` starts its instance. The parent knows, before Redis listens, that the previous process has ended
 //! and what is on its disk, so a primary with less data is replaced before any replica can resync from it.
 
-use cfgserver_model::{Address, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, Verdict};
+use cfgserver_model::{
+    Address, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, UnmanagedReason, Verdict,
+};
 
 use crate::planner::candidates::home;
 use crate::planner::data::age::{self, Gap};
@@ -50,9 +52,11 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
         let run_id = info.run_id.clone();
         return StartStep::Reply(StartRole::Replica { primary, run_id });
     }
-    let step = match report.saved_ms {
-        Some(saved_ms) => newer_replica(&builder, now.minus(saved_ms)).map(StartStep::FailOver),
-        None => instead_of_empty_primary(&builder, report),
+    let step = match (report.saved_ms, group.config.unmanaged_reason(input.times.wall)) {
+        // An operator may have put a backup in place of the data.
+        (_, Some(UnmanagedReason::Observed)) | (Some(_), Some(UnmanagedReason::FailoverOff(_))) => None,
+        (Some(saved_ms), None) => newer_replica(&builder, now.minus(saved_ms)).map(StartStep::FailOver),
+        (None, _) => instead_of_empty_primary(&builder, report),
     };
     step.unwrap_or_else(|| {
         if is_running {
@@ -94,11 +98,13 @@ fn role_of_replica(builder: &PlanBuilder<'_>, report: &StartReport) -> StartRole
     {
         return StartRole::wait("the whole group is down: waiting for its primary to start first");
     }
-    // The nodes protect only the data of instances that they know. The address of a primary that is down may be reused.
+    // The nodes protect only the data of instances that they know.
     let is_known = group.replicas().any(|(address, _)| report.is_member(group, *address));
+    // The address of a primary that is down may be reused.
+    let recorded = group.primary_member().and_then(|primary| primary.run_id.as_ref());
     let primary = builder
         .info(group.primary)
-        .filter(|_| builder.is_connected(group.primary));
+        .filter(|(info, _)| builder.is_connected(group.primary) && recorded == Some(&info.run_id));
     match primary {
         Some((info, _)) if info.keys > 0 || is_known && builder.state.emptied_at().is_none() || !has_files => {
             StartRole::Replica {
@@ -128,7 +134,8 @@ fn newer_replica(builder: &PlanBuilder<'_>, saved_at: Instant) -> Option<Address
         };
         let is_newer = match data::grade_data(builder, purpose, replica) {
             Ok(DataGrade::Current) => true,
-            // The process that no node saw is the one that wrote the primary's files.
+            // The process that no node saw wrote the primary's files, but a copy of another source proves nothing.
+            Ok(DataGrade::Unverified) if info.primary != Some(builder.group.primary) => false,
             Ok(DataGrade::Unverified) if age::gap(builder, replica) == Gap::None => true,
             Ok(DataGrade::Recent | DataGrade::Incomplete | DataGrade::Behind | DataGrade::Unverified) => {
                 age::current_until(builder, replica).is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
@@ -159,7 +166,8 @@ fn instead_of_empty_primary(builder: &PlanBuilder<'_>, report: &StartReport) -> 
     });
     if let Some((address, why)) = ineligible.find(|(address, _)| has_keys(address)) {
         return Some(wait(format!(
-            "this primary has no data, and {address} cannot be promoted yet: {why}"
+            "this primary has no data, and {address} cannot be promoted yet: {why}; `cfgserver failover {} --allow-old-data --to {address}` promotes it",
+            group.name
         )));
     }
     let is_overdue = group

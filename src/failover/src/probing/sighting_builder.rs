@@ -21,6 +21,8 @@ pub enum SightingChange {
 /// Accumulates probe results into a sighting, and tracks what has not been published yet.
 #[derive(Debug)]
 pub(super) struct SightingBuilder {
+    /// When the last reply before a lost connection came, until INFO is read again. Later replies may be those of another process.
+    ok_before_break: Option<Instant>,
     sighting: Sighting,
     /// Whether there are unpublished changes.
     changed: bool,
@@ -47,6 +49,7 @@ struct SignificantFields {
 impl SightingBuilder {
     pub(super) fn new(now: Instant) -> Self {
         Self {
+            ok_before_break: None,
             sighting: Sighting {
                 watched_since: now,
                 ok_reply_at: now,
@@ -178,7 +181,7 @@ impl SightingBuilder {
         self.sighting.raw_info = Some(layouts.store(text));
         self.sighting.last_info = Some(info);
         self.sighting.last_info_at = Some(now);
-        self.changed = true;
+        (self.ok_before_break, self.changed) = (None, true);
     }
 
     pub(super) fn last_info(&self) -> Option<&InstanceInfo> {
@@ -192,6 +195,9 @@ impl SightingBuilder {
 
     pub(super) fn set_link(&mut self, link: LinkState, pending: u32, ping_sent_at: Option<Instant>) {
         let sighting = &mut self.sighting;
+        if link != LinkState::Connected {
+            self.ok_before_break.get_or_insert(sighting.ok_reply_at);
+        }
         self.changed |= put(&mut sighting.link, link)
             | put(&mut sighting.pending, pending)
             | put(&mut sighting.ping_sent_at, ping_sent_at);
@@ -201,7 +207,8 @@ impl SightingBuilder {
         let sighting = &mut self.sighting;
         let script_killed = sighting.script_killed && detector.verdict().is_down();
         let ok_reply_at = detector.ok_at().unwrap_or(sighting.watched_since);
-        if let Some(info) = &sighting.last_info {
+        let is_same_process = self.ok_before_break.is_none_or(|at| ok_reply_at <= at);
+        if let Some(info) = sighting.last_info.as_ref().filter(|_| is_same_process) {
             let well_until = detector.unanswered_since().unwrap_or(now);
             sighting.continuity.on_replies(info, detector.ok_at(), well_until);
         }

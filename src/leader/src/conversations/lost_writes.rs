@@ -72,8 +72,8 @@ impl PendingResync<'_> {
         let streamed = seen.and_then(|seen| seen.streamed_by(&info).cloned());
         let has_run_ids = context.state().header().level >= EVIDENCE_LEVEL;
         if info.role == Role::Replica {
-            // Its source has all that it has, and is accounted for in its turn. That turn never comes for a keeper, a quarantined
-            // member, or one that an operator has pointed at the primary, as may have happened to an unreachable one.
+            // A master that it follows has all that it has, and is accounted for when it is demoted. That never happens to a keeper, a
+            // quarantined member or a replica, and an unreachable member may be one by now.
             let is_accounted_later = |source| {
                 let seen = context.sightings().sighting(self.group.id, source);
                 let info = seen
@@ -81,7 +81,7 @@ impl PendingResync<'_> {
                     .and_then(|seen| seen.last_info);
                 let member = self.group.members.get(&source);
                 member.is_some_and(|member| member.quarantine.is_none())
-                    && info.is_some_and(|info| info.primary != Some(self.group.primary))
+                    && info.is_some_and(|info| info.role == Role::Primary)
             };
             let is_covered = info.primary_link_up && info.primary.is_none_or(is_accounted_later);
             let (own, wall) = ((self.address, &info), context.times().wall);
@@ -144,6 +144,9 @@ impl PendingResync<'_> {
                 }
             }
         };
+        if has_only_copies && own.switch.is_none() && !loss.is_possible() {
+            return (writes, None);
+        }
         let lost = LostWrites {
             instance: self.address,
             at: context.times().wall,

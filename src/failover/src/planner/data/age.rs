@@ -77,13 +77,12 @@ pub(crate) fn current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<
     };
     // An idle primary sends only a PING every ten seconds, so the silence of a link means nothing by itself.
     let received = info.received_until(read_at);
-    let received = received.map(|at| {
-        if info.primary_link_up && !is_outrun(builder, info) {
-            builder.now
-        } else {
-            at
-        }
-    });
+    let is_former = info
+        .lineage
+        .as_ref()
+        .is_some_and(|its| group.histories.contains(&its.replid));
+    let is_live = info.primary_link_up && !is_former && !is_outrun(builder, info);
+    let received = received.map(|at| if is_live { builder.now } else { at });
     let until = received.or(seen.continuity.in_sync_at.max(replaced_at)).or(marked_at)?;
     let Some(last) = group.switches.last() else {
         return Some(until);
@@ -123,13 +122,18 @@ fn primary_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Optio
         Some(until.minus(ROUNDING_MS))
     });
     let switched_at = group.switches.last().map(|last| builder.instant_of(last.at));
-    let lost_at = group
-        .outage
-        .as_ref()
-        .map_or(builder.now, |outage| builder.instant_of(outage.since));
-    let end = served_at.max(switched_at).max(heard.max().map(|at| at.min(lost_at)))?;
+    let end = served_at
+        .max(heard.max())
+        .map(|at| at.min(lost_at(builder)))
+        .max(switched_at)?;
     let read_at = builder.info(replica.address).filter(|(info, _)| info.primary_link_up);
     Some(read_at.map_or(end, |(_, read_at)| end.min(read_at)))
+}
+
+/// Returns when the outage was agreed, or the present. A gap ends there, or it would grow with the wait on a node that still reaches the primary.
+pub(super) fn lost_at(builder: &PlanBuilder<'_>) -> Instant {
+    let outage = builder.group.outage.as_ref();
+    outage.map_or(builder.now, |outage| builder.instant_of(outage.since))
 }
 
 /// Whether any member showed more writes of the same stream.
@@ -139,7 +143,9 @@ fn is_outrun(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
         .members
         .keys()
         .filter_map(|address| builder.info(*address)?.0.position());
-    let mut both = others.flat_map(|other| positions(info).map(move |own| (own, other.clone())));
+    // A process that has replicated since a fork has left that stream for a later one.
+    let streams = if has_replicated(info) { 1 } else { 2 };
+    let mut both = others.flat_map(|other| positions(info).take(streams).map(move |own| (own, other.clone())));
     both.any(|(own, other)| {
         own.replid == other.replid && !other.offset.saturating_sub(own.offset).is_multiple_of(PING_BYTES)
     })
@@ -232,7 +238,7 @@ pub(super) fn lag_ms(
         .find_map(|ReplicationPosition { replid, offset }| {
             let since = primary.offset_history.first_exceeded_at(&replid, offset)?;
             let until = primary.offset_history.ended_at(&replid).unwrap_or(primary.ok_reply_at);
-            Some(until.min(read_at).since(since))
+            Some(until.min(read_at).min(lost_at(builder)).since(since))
         });
     lag.unwrap_or_default()
 }

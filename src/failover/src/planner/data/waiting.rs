@@ -41,10 +41,7 @@ pub(crate) fn awaited(
         return Some((on, None));
     };
     // The log's time lets a new leader continue the wait. This node's own verdict keeps a clock that jumps from ending it.
-    let agreed_at = group
-        .outage
-        .as_ref()
-        .map_or(builder.now, |outage| builder.instant_of(outage.since));
+    let agreed_at = age::lost_at(builder);
     let judged_at = builder.sighting(group.primary).and_then(|seen| match seen.verdict {
         Verdict::Down { since } => seen.continuity.served_at.and(Some(since)),
         _ => None,

@@ -138,6 +138,7 @@ fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_
     restarted.primary = Some(ADDRESSES[1]);
     restarted.primary_link_up = false;
     (restarted.replica_offset, restarted.aof) = (1, AofState::InUse);
+    restarted.primary_link_down_ms = None;
     restarted.lineage.as_mut().unwrap().replid = "fresh".into();
     let updated = |info: &InstanceInfo| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), info));
     let expected = Member {
