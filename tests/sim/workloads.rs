@@ -22,6 +22,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         44_351,
         48_933,
         66_124,
+        71_717,
         21_666,
         23_680,
         30_025,

@@ -17,6 +17,8 @@ pub(super) struct Foreign {
     origins: BTreeSet<(GroupId, u32)>,
     /// The folders of the servers that have had the address of a primary, or have replicated from a member.
     folders: BTreeSet<(GroupId, String)>,
+    /// The instances that have run while they were members. The nodes cannot know the files of any other.
+    listed: BTreeSet<Index>,
 }
 
 impl Invariant for Foreign {
@@ -63,6 +65,9 @@ impl Foreign {
             let members = group.members.keys().filter_map(|address| fleet.at(*address));
             for who in members.filter(|who| fleet.servers[*who].has_run) {
                 let server = &fleet.servers[who];
+                if server.running && !server.is_stranger {
+                    self.listed.insert(who);
+                }
                 let is_primary = server.address == group.primary;
                 if is_primary {
                     self.origins.insert((group.id, fleet.origin_of_data(who)));
@@ -85,6 +90,6 @@ impl Foreign {
         let has_known_data = !server.version.starts_with('2')
             && has_data_of_another_group(scene, group, who)
             && fleet.servers.iter().all(|other| other.is_stranger || is_old(other));
-        !has_counted_as_member && (has_known_data || shows_other_files(server))
+        !has_counted_as_member && (has_known_data || shows_other_files(server) && self.listed.contains(&who))
     }
 }

@@ -200,7 +200,9 @@ impl Split {
         let server = fleet.at(primary);
         let found = server.and_then(|server| fleet.value(server, key));
         // Another process may have taken its place at that moment.
-        let is_other = server.is_some_and(|server| server != written.server && !fleet.servers[server].was_in_sync);
+        let is_other = server.is_some_and(|who| {
+            who != written.server && !(fleet.servers[who].running && fleet.servers[who].was_in_sync)
+        });
         // An operator may have made it a replica, and clients write to its source.
         let is_demoted = server
             .map(|server| &fleet.servers[server])

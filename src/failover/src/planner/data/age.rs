@@ -142,7 +142,8 @@ fn is_outrun(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
         .group
         .members
         .keys()
-        .filter_map(|address| builder.info(*address)?.0.position());
+        .filter_map(|address| builder.info(*address))
+        .flat_map(|(other, _)| Vec::from_iter(positions(&other)));
     // A process that has replicated since a fork has left that stream for a later one.
     let streams = if has_replicated(info) { 1 } else { 2 };
     let mut both = others.flat_map(|other| positions(info).take(streams).map(move |own| (own, other.clone())));
