@@ -6,6 +6,7 @@
 mod clients;
 mod core;
 mod event;
+mod expected_failures;
 mod fact;
 mod faults;
 mod full;

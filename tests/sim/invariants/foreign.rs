@@ -61,6 +61,8 @@ impl Invariant for Foreign {
 impl Foreign {
     fn note(&mut self, scene: &dyn Scene) {
         let (fleet, state) = (scene.fleet(), scene.state());
+        self.listed
+            .retain(|who| state.group_at(fleet.servers[*who].address).is_some());
         for group in state.groups() {
             let members = group.members.keys().filter_map(|address| fleet.at(*address));
             for who in members.filter(|who| fleet.servers[*who].has_run) {

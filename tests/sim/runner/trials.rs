@@ -4,7 +4,7 @@ use libtest_mimic::{Failed, Trial};
 
 use super::sweep::Sweep;
 use super::{Simulator, self_test};
-use crate::SIMULATORS;
+use crate::{SIMULATORS, expected_failures};
 
 pub(crate) fn all() -> Vec<Trial> {
     // Simulated time does not care how slowly it passes, but the real processes of other tests do.
@@ -18,6 +18,10 @@ pub(crate) fn all() -> Vec<Trial> {
             Trial::test(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
     }
+    trials.extend(expected_failures::ALL.iter().map(|known| {
+        let name = format!("sim::{}::expected_failure_{}", known.simulator.name, known.seed);
+        Trial::test(name, || Ok(known.check()?))
+    }));
     trials.extend(self_test::TESTS.iter().map(|test| trial("runner", *test)));
     trials.extend(crate::full::model_tests().map(|test| trial("full::model", test)));
     trials

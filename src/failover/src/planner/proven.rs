@@ -81,12 +81,17 @@ fn has_replaced(
 ) -> bool {
     let has_replicas = |info| is_followed(builder.group, info);
     // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
-    let recorded = builder.group.primary_lineage().filter(|_| !member.was_restarted(info));
-    let mut own = primary
-        .and_then(|primary| primary.lineage.as_ref())
-        .into_iter()
-        .chain(recorded)
-        .map(|lineage| &lineage.replid);
+    let group = builder.group;
+    let was_primary = info
+        .lineage
+        .as_ref()
+        .is_some_and(|its| group.histories.contains(&its.replid));
+    let recorded = group.primary_lineage().map(|lineage| &lineage.replid).into_iter();
+    let recorded = recorded
+        .chain(group.histories.iter().filter(|_| !was_primary))
+        .filter(|_| !member.was_restarted(info));
+    let shown = primary.and_then(|primary| Some(&primary.lineage.as_ref()?.replid));
+    let mut own = shown.into_iter().chain(recorded);
     let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_new = !member.promoted && member.quarantine.is_none();
     let is_master = info.role == Role::Primary && !info.loading && info.keys > 0;

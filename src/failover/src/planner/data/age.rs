@@ -61,8 +61,28 @@ pub(crate) fn is_from_files(builder: &PlanBuilder<'_>, replica: ObservedReplica<
     is_restarted(builder, replica) && !has_replicated(replica.info)
 }
 
-/// Returns the latest moment at which the member can have had every write.
+/// Returns the latest moment at which the member can have had every write. A chained replica is no newer than the one it is linked to.
 pub(crate) fn current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
+    let source = builder
+        .group
+        .upstream_replica(replica.info)
+        .filter(|_| replica.info.primary_link_up);
+    let source_until = source.and_then(|address| {
+        let (member, (info, _)) = builder.group.members.get(&address).zip(builder.info(address))?;
+        own_current_until(
+            builder,
+            ObservedReplica {
+                address,
+                member,
+                info: &info,
+            },
+        )
+        .filter(|_| has_replicated(&info))
+    });
+    own_current_until(builder, replica).map(|own| source_until.map_or(own, |until| own.min(until)))
+}
+
+fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
     let ObservedReplica { address, member, info } = replica;
     let (group, seen, (_, read_at)) = (builder.group, builder.sighting(address)?, builder.info(address)?);
     let replaced_at = group
