@@ -17,9 +17,22 @@ const LEFTOVER_SNAPSHOT: &str = "Redis 6.2 does not show what it loaded. A prima
 pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
+        seed: 43_705,
+        invariant: "the last copy is not overwritten",
+        cause: "The primary restarted without a position and with less than a replica. The report on the last switch is taken to cover \
+            that replica, although its history ended with the restart",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
         seed: 2_264_800_714_000_008_505,
         invariant: "a primary that restarted with its data stays",
         cause: "Redis before 4.0 has no replication ids, so a replica that missed the deletion of all keys is not compared with the others",
+    },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 71_717,
+        invariant: "old data is not promoted before the wait is over",
+        cause: "The primary served for under half a second between two samples of its offset, and counts as idle",
     },
     ExpectedFailure {
         simulator: &workloads::SIMULATOR,

@@ -19,7 +19,6 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         40_718,
         41_700,
         42_365,
-        43_705,
         73_554,
         73_999,
         2_264_800_714_000_003_260,

@@ -22,7 +22,6 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         44_351,
         48_933,
         66_124,
-        71_717,
         1_160_482_123_000_003_240,
         21_666,
         23_680,

@@ -40,11 +40,14 @@ pub(super) fn known_gap_ms(scene: &dyn Scene, node: NodeId, group: &Group, repli
     let until = missed.last.min(heard_at(scene, node, group)?);
     // A process shows when it lost its link. The age of a file is known only from the samples that were taken before.
     let since = match replica.disconnected_at {
-        Some(lost_at) if replica.was_in_sync => missed.first.max(lost_at) + KNOWN_MS,
+        Some(lost_at) if replica.was_in_sync && !replica.link_up() => missed.first.max(lost_at) + KNOWN_MS,
         _ if replica.was_in_sync => return None,
         _ => missed.first.max(fleet.in_sync_at(who)) + READ_MS,
     };
-    until.checked_sub(since).filter(|_| !replica.is_primary())
+    // A primary takes no writes while it loads.
+    let (started_at, loaded_at) = (fleet.servers[primary].started_at, fleet.servers[primary].loading_until);
+    let loading_ms = loaded_at.min(until).saturating_sub(started_at.max(since));
+    until.checked_sub(since + loading_ms).filter(|_| !replica.is_primary())
 }
 
 #[derive(Default)]

@@ -308,15 +308,12 @@ pub(super) fn kept_its_data(
     ObservedReplica { address, member, info }: ObservedReplica<'_>,
 ) -> bool {
     // A primary that restarts without a position draws an id for its first replica, and may die before any node has seen it.
-    // One that is a replica itself passes on whatever it has copied, and an id that another master shows was copied from that one.
+    // One that is a replica itself passes on whatever it has copied, and a replica that a failover repoints has copied another source.
     let primary = builder.group.primary;
-    let is_other_origin = |other: &Address| {
-        builder.info(*other).is_some_and(|(seen, _)| match *other == primary {
-            true => seen.role == Role::Replica,
-            false => seen.role == Role::Primary && same_replid(seen.lineage.as_ref(), info.lineage.as_ref()),
-        })
-    };
-    let is_origin = !builder.group.members.keys().any(is_other_origin);
+    let is_master = builder
+        .info(primary)
+        .is_none_or(|(primary, _)| primary.role == Role::Primary);
+    let is_origin = is_master && builder.group.failover.is_none();
     let has_copied_primary = freshness::has_replicated(info)
         && (info.primary == Some(primary) && is_origin || builder.group.shares_history_with(info));
     // A quarantined instance may have copied an unrelated server, and its files do not say whose data they have.
