@@ -17,6 +17,13 @@ const LEFTOVER_SNAPSHOT: &str = "Redis 6.2 does not show what it loaded. A prima
 pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
+        seed: 915_645,
+        invariant: "a coordinated switch loses no acknowledged write",
+        cause: "An operator promotes the candidate while Redis's FAILOVER runs, and the old primary hangs. That looks as if FAILOVER had \
+            completed",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
         seed: 43_705,
         invariant: "the last copy is not overwritten",
         cause: "The primary restarted without a position and with less than a replica. The report on the last switch is taken to cover \

@@ -146,13 +146,12 @@ fn no_primary(scene: &dyn Scene, failover: &Failover) -> Result<(), String> {
 }
 
 impl Coordinated {
-    /// Somebody made the candidate a primary behind our back, and the leader that could have known is gone, or the old primary hangs:
-    /// that looks like a promotion after the old primary stepped down.
+    /// Somebody made the candidate a primary behind our back, and the leader that could have known is gone: to its
+    /// successor that looks as if it had done it, after the old primary stepped down.
     fn by_hand(&self, scene: &dyn Scene, group: GroupId, failover: &Failover, term: Option<Term>) -> bool {
         let key = (group, failover.epoch);
         let primary = scene.server_at(failover.candidate).is_some_and(Server::is_primary);
-        let is_unknown = self.opened.get(&key).is_some_and(|opened| *opened != term)
-            || old(scene, failover).is_some_and(|old| old.hung(scene.now()));
+        let is_unknown = self.opened.get(&key).is_some_and(|opened| *opened != term);
         Exemption::ByHand.applies(scene, primary && !self.promoted.contains(&key) && is_unknown)
     }
 
