@@ -71,6 +71,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             Kind::Fast,
             Mutation::StageForgotten
             | Mutation::RepeatedSwitch
+            // Expected failure: none of these seeds catches it.
             | Mutation::StallJudged
             | Mutation::NewestVouchesForAll
             | Mutation::QuarantinedOnRecord
