@@ -42,14 +42,15 @@ pub enum StartRole {
 }
 
 impl StartReport {
-    /// Whether the instance is the member at `address`. A member with a host name is that name, whatever its address.
+    /// Whether the instance is the member at `address`.
     pub fn is_member(&self, group: &Group, address: Address) -> bool {
-        match group
-            .hosts
-            .get(&address)
-            .filter(|_| self.host.parse::<IpAddr>().is_err())
-        {
-            Some(host) => address.port == self.port && host.as_str().eq_ignore_ascii_case(&self.host),
+        self.is_at(address, group.hosts.get(&address).map(|host| host.as_str()))
+    }
+
+    /// Whether the instance is the one with this address and host name. One that has a name is that name, whatever its address.
+    pub fn is_at(&self, address: Address, host: Option<&str>) -> bool {
+        match host.filter(|_| self.host.parse::<IpAddr>().is_err()) {
+            Some(host) => address.port == self.port && host.eq_ignore_ascii_case(&self.host),
             None => self.has_address(address),
         }
     }

@@ -8,7 +8,7 @@ use cfgserver_client::ask::parse_document;
 use cfgserver_client::replies::Fields;
 use cfgserver_io::net;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, HostPort};
+use cfgserver_model::{Address, HostPort, StartReport};
 use serde::Deserialize;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -104,32 +104,22 @@ impl Group {
     }
 }
 
-/// This instance's name, and the addresses to which it resolves.
-#[derive(Clone, Debug)]
-pub(crate) struct Identity {
-    pub(crate) name: HostPort,
-    pub(crate) ips: Vec<IpAddr>,
+impl Member {
+    pub(crate) fn is(&self, instance: &StartReport) -> bool {
+        instance.is_at(self.address, Some(&*self.host_name).filter(|name| !name.is_empty()))
+    }
 }
 
-impl Identity {
-    pub(crate) async fn resolve(name: &HostPort) -> anyhow::Result<Self> {
-        let ips = resolve(&name.host).await.ok().filter(|ips| !ips.is_empty());
-        let ips = ips.with_context(|| format!("this instance's name, {}, does not resolve", name.host))?;
-        let name = name.clone();
-        Ok(Self { name, ips })
-    }
-
-    /// Whether `member` is this instance. A member with a name is that name, whatever its address.
-    pub(crate) fn is(&self, member: &Member) -> bool {
-        match member.host_name.is_empty() || self.name.ip().is_some() {
-            true => self.has_address(member.address),
-            false => member.address.port == self.name.port && member.host_name.eq_ignore_ascii_case(&self.name.host),
-        }
-    }
-
-    pub(crate) fn has_address(&self, address: Address) -> bool {
-        address.port == self.name.port && self.ips.contains(&address.ip)
-    }
+/// Describes this instance by its name and the addresses to which that resolves.
+pub(crate) async fn identify(name: &HostPort) -> anyhow::Result<StartReport> {
+    let ips = resolve(&name.host).await.ok().filter(|ips| !ips.is_empty());
+    Ok(StartReport {
+        host: name.host.clone(),
+        port: name.port,
+        ips: ips.with_context(|| format!("this instance's name, {}, does not resolve", name.host))?,
+        saved_ms: None,
+        waited_ms: 0,
+    })
 }
 
 /// Returns the addresses of a host: none if DNS says that it does not exist, and an error if DNS fails.

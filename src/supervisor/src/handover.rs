@@ -7,7 +7,7 @@ use cfgserver_io::clock::Clock;
 use cfgserver_model::{DurationMs, Instant};
 use tracing::{info, warn};
 
-use crate::group::Identity;
+use crate::group::identify;
 use crate::instance::{Instance, InstanceInfo};
 use crate::nodes::Nodes;
 use crate::redis_config::{RedisCommand, replace_setting};
@@ -106,7 +106,7 @@ async fn request_switchover(
     let Some(group) = nodes.group().await? else {
         return Ok(Progress::Impossible("the nodes do not have the group"));
     };
-    if own.is_none() && !Identity::resolve(&config.name).await?.is(&group.primary) {
+    if own.is_none() && !group.primary.is(&identify(&config.name).await?) {
         return Ok(Progress::Replica);
     }
     if group.is_promoting || own.is_some_and(|own| own.run_id != group.primary.run_id) {

@@ -10,7 +10,7 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::net;
 use cfgserver_model::{Address, DurationMs, Instant, StartReport, StartRole};
 
-use crate::group::{Group, Identity, Member, resolve};
+use crate::group::{Group, Member, identify, resolve};
 use crate::health::Health;
 use crate::instance::{Instance, InstanceInfo, is_auth_error};
 use crate::nodes::Nodes;
@@ -65,7 +65,7 @@ struct Startup<'a> {
 
 impl Startup<'_> {
     async fn attempt(&mut self) -> anyhow::Result<Role> {
-        let me = Identity::resolve(&self.config.name).await?;
+        let me = identify(&self.config.name).await?;
         let missing_since = self.missing_since.take();
         let Some(group) = self.nodes.group().await? else {
             let since = *self.missing_since.insert(missing_since.unwrap_or(self.clock.now()));
@@ -84,14 +84,12 @@ impl Startup<'_> {
     }
 
     /// Reports what this process knows, and returns the leader's answer; `None` if the nodes do not take that request.
-    async fn ask_leader(&mut self, me: &Identity, group: &Group) -> anyhow::Result<Option<Role>> {
+    async fn ask_leader(&mut self, me: &StartReport, group: &Group) -> anyhow::Result<Option<Role>> {
         let now = self.clock.now();
         let report = StartReport {
-            host: me.name.host.clone(),
-            port: me.name.port,
-            ips: me.ips.clone(),
             saved_ms: self.config.redis.saved_ms(),
             waited_ms: now.since(*self.asking_since.get_or_insert(now)),
+            ..me.clone()
         };
         Ok(Some(match self.nodes.start_role(&report).await? {
             None => return Ok(None),

@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 
 use anyhow::{bail, ensure};
+use cfgserver_model::StartReport;
 use cfgserver_model::{DurationMs, Instant};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tracing::info;
 
 use super::{Role, Startup};
 use crate::LOG;
-use crate::group::{Group, Identity, Member};
+use crate::group::{Group, Member};
 use crate::instance::InstanceInfo;
 
 /// How long a primary that has lost its data waits for replicas that may have it on disk.
@@ -32,8 +33,8 @@ pub(super) struct Waits {
 }
 
 impl Startup<'_> {
-    pub(super) async fn decide_alone(&mut self, me: &Identity, group: &Group) -> anyhow::Result<Role> {
-        if me.is(&group.primary) {
+    pub(super) async fn decide_alone(&mut self, me: &StartReport, group: &Group) -> anyhow::Result<Role> {
+        if group.primary.is(me) {
             self.restart_as_primary(me, group).await
         } else {
             self.join(me, group).await
@@ -51,7 +52,7 @@ impl Startup<'_> {
         Ok(())
     }
 
-    async fn join(&mut self, me: &Identity, group: &Group) -> anyhow::Result<Role> {
+    async fn join(&mut self, me: &StartReport, group: &Group) -> anyhow::Result<Role> {
         let primary = &group.primary;
         let info = self.inspect(primary).await?;
         self.confirm(group).await?;
@@ -62,7 +63,7 @@ impl Startup<'_> {
             !is_cold_start || has_waited || self.config.redis.saved_ms().is_none(),
             "the whole group is down: waiting for its primary to start first"
         );
-        let is_known = group.replicas.iter().any(|replica| me.is(replica));
+        let is_known = group.replicas.iter().any(|replica| replica.is(me));
         // The nodes protect only the data of instances that they know.
         let is_safe = |info: InstanceInfo| {
             info.run_id == primary.run_id && (info.has_keys || is_known || self.config.redis.saved_ms().is_none())
@@ -74,7 +75,7 @@ impl Startup<'_> {
     }
 
     /// The nodes name this instance, but the process that they knew has ended. A replica may have more data.
-    async fn restart_as_primary(&mut self, me: &Identity, group: &Group) -> anyhow::Result<Role> {
+    async fn restart_as_primary(&mut self, me: &StartReport, group: &Group) -> anyhow::Result<Role> {
         let is_running = group.primary.is_up();
         ensure!(
             !is_running || !me.has_address(group.primary.address),
