@@ -396,6 +396,15 @@ impl Group {
         self.members.contains_key(&address) || self.other_addresses.contains_key(&address)
     }
 
+    /// The last switch to another instance. One that only follows a primary's host name to a new address does not count.
+    pub fn last_promotion(&self) -> Option<&Switch> {
+        let is_move = |switch: &Switch| {
+            let has_proof = switch.fork.is_some() || switch.from_run_id.is_some() || switch.to_run_id.is_some();
+            switch.from_host.is_some() && !switch.automatic && !has_proof
+        };
+        self.switches.iter().rfind(|switch| !is_move(switch))
+    }
+
     /// The switches that replaced this member, the oldest first. A member with a host name may have had another address then.
     pub fn switches_from(&self, member: Address) -> impl DoubleEndedIterator<Item = &Switch> {
         self.switches

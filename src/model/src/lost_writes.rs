@@ -108,6 +108,14 @@ impl Fork {
 }
 
 impl WriteLoss {
+    /// How the reason begins if the instance was a replica.
+    pub const OF_REPLICA: &str = "it was a replica with";
+
+    /// Whether the instance only received these writes, and was no second primary.
+    pub fn is_of_replica(&self) -> bool {
+        matches!(self, Self::Unknown { why, .. } if why.starts_with(Self::OF_REPLICA))
+    }
+
     /// Whether anything is, or may be, lost.
     pub fn is_possible(&self) -> bool {
         !matches!(self, Self::Counted(LossCount { writes: 0, .. }))

@@ -135,7 +135,7 @@ fn check_copy(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Result
     if !is_ours(builder, replica) {
         return Err(Ineligible::NeverInSync);
     }
-    if freshness::replicated_until_outage(builder, info) || has_all_written(builder, info) {
+    if replicated_to_the_end(builder, replica) || has_all_written(builder, info) {
         return Ok(());
     }
     if info.offset() <= InstanceInfo::NO_OFFSET && !has_recorded_copy(member, info) {
@@ -151,6 +151,16 @@ fn check_copy(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Result
         return Err(Ineligible::Empty);
     }
     Ok(())
+}
+
+/// Whether the replica had fully synced and stayed connected. If it has received nothing, it merely lacks the last writes like any other
+/// replica: Redis sends the first ones up to a second after it reports a new replica as online.
+fn replicated_to_the_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
+    // A primary that is back as a replica may have everything itself.
+    let primary = builder.info(builder.group.primary);
+    primary.is_none_or(|(primary, _)| primary.role == Role::Primary)
+        && freshness::is_complete(builder.group, replica.info)
+        && (replica.info.primary_link_up || age::away_ms(builder, replica) <= Some(age::ROUNDING_MS))
 }
 
 fn is_ours(builder: &PlanBuilder<'_>, ObservedReplica { member, info, .. }: ObservedReplica<'_>) -> bool {

@@ -35,7 +35,7 @@ pub fn diverged_writes(
         return DivergedWrites { from, switch: None };
     };
     // A primary that was promoted by an earlier version has no fork on record, and still shows it.
-    let last = group.switches.last();
+    let last = group.last_promotion();
     let seen = primary.and_then(Fork::of);
     let recorded = group.switches.iter().rev();
     let forks = recorded.filter_map(|switch| Some((Some(switch), switch.fork.as_ref()?)));
@@ -147,7 +147,7 @@ pub fn surplus_report(
 ) -> Option<LostWrites> {
     let (switch, bytes) = surplus_of_replica(group, own, primary)?;
     // A former primary may restart before it has streamed from its successor.
-    let left = group.switches.last().filter(|last| last.from == address);
+    let left = group.last_promotion().filter(|last| last.from == address);
     let streamed = streamed.or(left.and_then(|last| Some(&*last.fork.as_ref()?.replid)));
     if bytes.is_none()
         && own.data_offset() <= InstanceInfo::NO_OFFSET
@@ -155,21 +155,26 @@ pub fn surplus_report(
     {
         return None;
     }
-    // The report about a former primary or its keeper covers these writes, and says more.
-    let last = group
-        .switches
-        .last()
-        .filter(|_| bytes.is_none())
-        .map(|last| last.revision);
+    // The report about a former primary or its keeper covers these writes, and says more. It does not cover a later history, which
+    // ended with a restart.
+    let is_known = own
+        .lineage
+        .as_ref()
+        .is_some_and(|its| group.histories.contains(&its.replid));
+    let last = group.last_promotion().filter(|_| bytes.is_none() && !is_known);
+    let last = last.map(|last| last.revision);
     let is_covered = group.lost.as_ref().is_some_and(|known| {
         let is_of_former = |switch: &Switch| Some(switch.revision) == known.switch && switch.from == known.instance;
+        // A primary whose writes could not be paused has taken more since it was counted.
+        let is_exceeded = matches!(known.loss, WriteLoss::Unknown { bytes_max: Some(max), .. } if bytes > Some(max));
         known.switch.is_some()
+            && !is_exceeded
             && known.switch == switch.or(last)
             && (known.loss.is_possible() || group.switches.iter().any(is_of_former))
     });
     let why = match bytes {
-        Some(_) => "it was a replica with more than the new primary",
-        None => "it was a replica with a history that the primary may lack",
+        Some(_) => format!("{} more than the new primary", WriteLoss::OF_REPLICA),
+        None => format!("{} a history that the primary may lack", WriteLoss::OF_REPLICA),
     };
     (!is_covered).then(|| LostWrites {
         instance: address,
@@ -194,7 +199,7 @@ fn surplus_of_replica(
     let Some((end, present)) = own.position().zip(group.primary_lineage()) else {
         // Redis before 4.0 shows no fork: a replica that has not synced since the last switch may have more.
         let has_synced = |last: &&Switch| own.primary_link_up && own.primary != Some(last.from);
-        let left = group.switches.last().filter(|last| !has_synced(last))?;
+        let left = group.last_promotion().filter(|last| !has_synced(last))?;
         let switch = Some(left.revision);
         return (own.keys > 0 && own.run_id.is_real()).then_some((switch, None));
     };
@@ -375,6 +380,40 @@ mod tests {
         assert_eq!(surplus(switch(), "first", 128), Some((Some(5), Some(28))), "SET a bc");
         assert_eq!(surplus(switch(), "second", 600), None, "its INFO is newer");
         assert_eq!(surplus(switch(), "from an append-only file", 0), Some((None, None)));
+    }
+
+    /// The group after a switch from the history "first" to "second", and the report on a replica at the former primary's address.
+    fn reported(change: impl FnOnce(&mut Group, &mut InstanceInfo)) -> Option<LostWrites> {
+        let second = primary("second", Some("first"), 101);
+        let mut group = group();
+        (group.switches, group.histories) = (vec![switched(5, Some(("first", 101)))], vec!["first".into()]);
+        group.members.get_mut(&group.primary).unwrap().lineage = second.lineage.clone();
+        let mut replica = primary("from an append-only file", None, 0);
+        (replica.role, replica.primary_offset) = (Role::Replica, 0);
+        replica.replica_offset = InstanceInfo::NO_OFFSET;
+        change(&mut group, &mut replica);
+        surplus_report(&group, (ADDRESSES[0], &replica), None, Some(&second), Timestamp(0))
+    }
+
+    #[test]
+    fn a_former_primary_that_restarts_after_a_switchover_has_lost_nothing() {
+        assert!(reported(|_, _| {}).is_some(), "after a failover");
+        assert_eq!(reported(|group, _| group.switches[0].from_run_id = None), None);
+    }
+
+    #[test]
+    fn the_report_on_a_switch_does_not_cover_a_history_that_ended_with_a_restart() {
+        let is_reported = |replid: &str| {
+            let report = reported(|group, replica| {
+                let switch = Some(5);
+                group.lost = reported(|_, _| {}).map(|lost| LostWrites { switch, ..lost }.into());
+                group.histories.push("restarted".into());
+                replica.lineage.as_mut().unwrap().replid = replid.into();
+            });
+            report.is_some()
+        };
+        assert!(!is_reported("from an append-only file"));
+        assert!(is_reported("restarted"));
     }
 
     #[test]

@@ -96,8 +96,7 @@ pub(super) fn emptied_primary(builder: &PlanBuilder<'_>, updated: Option<&Member
     let samples = builder.sighting(builder.group.primary).zip(recorded.lineage.as_ref());
     let last = samples.and_then(|(seen, lineage)| seen.offset_history.key_counts(&lineage.replid).last());
     let had_lasting_keys = last.is_some_and(|count| count.keys > count.volatile_keys);
-    let is_emptied =
-        suspect.began_with == InitialData::Nothing || suspect.began_with == InitialData::Blank && had_lasting_keys;
+    let is_emptied = suspect.began_with.is_empty() && (suspect.began_with != InitialData::Blank || had_lasting_keys);
     report(builder, lost).filter(|_| stays && recorded.non_empty && is_emptied)
 }
 

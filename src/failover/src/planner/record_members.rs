@@ -18,7 +18,7 @@ use crate::planner::candidates::selection::PRIORITY_DEFAULT;
 use crate::planner::data::{ObservedReplica, freshness, marks, waiting};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{
-    Identity, has_foreign_files, has_opaque_replid, is_source_of, related, same_replid, synced_foreign_data,
+    Identity, has_foreign_files, is_source_of, of_group_lineage, related, same_replid, synced_foreign_data,
 };
 use crate::planner::safety::remote_promotion::is_promoted_in_remote_region;
 use crate::planner::safety::returned_primary;
@@ -175,24 +175,36 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
     let follows_group = info
         .primary
         .is_some_and(|source| is_source_of(builder.group, builder.input.fleet, source));
+    let old = marks::stale_mark(builder, address, member, info).filter(|_| synced);
     Some(Member {
+        synced,
+        joining: member.joining && !synced,
+        old: old.or_else(|| marks::stale_mark_of_master(member, info)),
+        promoted: is_promoted(builder.input, address, member, info),
+        ..as_observed(
+            builder,
+            ObservedReplica { address, member, info },
+            synced || follows_group,
+        )
+    })
+}
+
+/// Returns the record of a member that has the group's current data.
+fn as_observed(builder: &PlanBuilder<'_>, observed: ObservedReplica<'_>, records_files: bool) -> Member {
+    let (fleet, ObservedReplica { address, member, info }) = (builder.input.fleet, observed);
+    let files = InstanceFiles::of(info, builder.dir(address, info));
+    let files = files.filter(|_| records_files && fleet.has_level(FILES_LEVEL));
+    Member {
         run_id: Some(info.run_id.clone()),
         lineage: info.lineage.clone(),
-        synced,
+        synced: true,
         non_empty: info.keys > 0,
-        quarantine: None,
         priority: priority(member, info),
-        joining: member.joining && !synced,
         reads: member.reads.clone(),
-        old: marks::stale_mark(builder, address, member, info)
-            .filter(|_| synced)
-            .or_else(|| marks::stale_mark_of_master(member, info)),
-        promoted: is_promoted(builder.input, address, member, info),
-        ephemeral: is_ephemeral(builder, address),
-        files: files(builder, address, info)
-            .filter(|_| synced || follows_group)
-            .or_else(|| member.files.clone()),
-    })
+        ephemeral: fleet.has_level(EVIDENCE_LEVEL) && waiting::is_ephemeral(builder, address),
+        files: files.map(Arc::new).or_else(|| member.files.clone()),
+        ..Member::default()
+    }
 }
 
 /// Whether a replica that follows an unknown host name may show an id that the primary has drawn since its last INFO or its record.
@@ -203,17 +215,6 @@ fn may_have_new_id_of_primary(builder: &PlanBuilder<'_>, address: Address, info:
         Some(at) < read_at || related(primary.lineage.as_ref(), info.lineage.as_ref())
     };
     info.is_streaming() && info.primary.is_none() && primary.is_some_and(may_be_its)
-}
-
-fn files(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> Option<Arc<InstanceFiles>> {
-    let files = InstanceFiles::of(info, builder.dir(address, info));
-    files
-        .filter(|_| builder.input.fleet.has_level(FILES_LEVEL))
-        .map(Arc::new)
-}
-
-fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    builder.input.fleet.has_level(EVIDENCE_LEVEL) && waiting::is_ephemeral(builder, address)
 }
 
 /// Whether the instance was promoted externally and must keep the writes it accepted. After a
@@ -244,19 +245,10 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
     if info.role == Role::Primary {
         // Whether another instance has more is decided after the failover that promoted it.
         let is_open = group.failover.is_some() && member.run_id.as_ref() == Some(&info.run_id);
+        let address = group.primary;
         return Some(Member {
-            run_id: Some(info.run_id.clone()),
-            lineage: info.lineage.clone(),
-            synced: true,
-            non_empty: info.keys > 0,
-            quarantine: None,
-            priority: priority(member, info),
-            joining: false,
-            reads: member.reads.clone(),
             old: member.old.filter(|_| is_open),
-            promoted: false,
-            ephemeral: is_ephemeral(builder, group.primary),
-            files: files(builder, group.primary, info).or_else(|| member.files.clone()),
+            ..as_observed(builder, ObservedReplica { address, member, info }, true)
         });
     }
     // A primary that was restarted as a replica, and has copied no instance since, may have to be reinstated. Any other
@@ -310,14 +302,19 @@ pub(super) fn kept_its_data(
     // A primary that restarts without a position draws an id for its first replica, and may die before any node has seen it.
     // One that is a replica itself passes on whatever it has copied, and a replica that a failover repoints has copied another source.
     let primary = builder.group.primary;
-    let is_master = builder
-        .info(primary)
-        .is_none_or(|(primary, _)| primary.role == Role::Primary);
-    let is_origin = is_master && builder.group.failover.is_none();
+    let seen = builder.info(primary).map(|(primary, _)| primary);
+    let is_master = seen.is_none_or(|primary| primary.role == Role::Primary);
+    // While the recorded process runs, a replica without a link and with another id has just been repointed from elsewhere.
+    let is_running = builder.is_connected(primary) && builder.state.suspect_primary.is_none();
+    let is_origin = is_master && builder.group.failover.is_none() && (info.primary_link_up || !is_running);
     let has_copied_primary = freshness::has_replicated(info)
         && (info.primary == Some(primary) && is_origin || builder.group.shares_history_with(info));
+    // Redis before 4.0 has no replication ids.
+    let is_same_process = info.lineage.is_none() && member.run_id.as_ref() == Some(&info.run_id);
     // A quarantined instance may have copied an unrelated server, and its files do not say whose data they have.
-    data_descends(builder.group, member, info)
+    of_group_lineage(builder.group, member, info)
+        || is_same_process
+        || defects::is_on(Mutation::SyncedForEver)
         || member.quarantine.is_none() && (has_copied_primary || loaded_its_files(builder, address, member, info))
 }
 
@@ -329,15 +326,6 @@ fn loaded_its_files(builder: &PlanBuilder<'_>, address: Address, member: &Member
     };
     let are_its_own = !has_foreign_files(builder.group, member, info, builder.dir(address, info));
     member.was_restarted(info) && has_loaded && are_its_own && !freshness::has_replicated(info)
-}
-
-/// Whether the data still descends from what it was when the member was in sync.
-fn data_descends(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
-    let lineage = info.lineage.as_ref();
-    let kept = related(lineage, member.lineage.as_ref()) || related(lineage, group.primary_lineage());
-    let same_process = member.run_id.as_ref() == Some(&info.run_id);
-    let no_lineage = lineage.is_none() || has_opaque_replid(member, info);
-    kept || (no_lineage && same_process) || defects::is_on(Mutation::SyncedForEver)
 }
 
 /// Reads INFO every second while a new replica is not in sync: until it is recorded as in sync, it cannot be promoted.

@@ -10,7 +10,6 @@ use cfgserver_state::Command;
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{same_replid, was_primary};
-use crate::planner::safety::sync_source::would_lose_foreign_data;
 use crate::planner::sources::{DesiredSource, may_sync_from_primary, order_replicaof, recorded_process};
 use crate::planner::state::SentOrder;
 use crate::planner::{Order, PlannerInput, keepers, same_process};
@@ -176,7 +175,8 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     let Some(deviation) = deviation(builder.input, address, &info) else {
         return;
     };
-    if would_lose_foreign_data(builder.group, address, &info) {
+    let member = builder.group.members.get(&address);
+    if member.is_some_and(|member| builder.identify(address, member, &info).is_unrelated()) {
         return;
     }
     let due = due(builder, address, deviation, since, &info);

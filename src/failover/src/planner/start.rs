@@ -17,6 +17,8 @@ const FRESH_MS: DurationMs = 2_000;
 const PROBED_MS: DurationMs = 3_000;
 /// How long the replicas of a group that was stopped entirely let its primary start first, which spares the group a failover.
 const PRIMARY_FIRST_MS: DurationMs = 10_000;
+/// How long a primary's start is delayed for a replica with newer data whose promotion has failed.
+const RETRY_FAILED_MS: DurationMs = 10_000;
 
 /// The leader's next step for an instance that asks for its role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +57,7 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
     let step = match (report.saved_ms, group.config.unmanaged_reason(input.times.wall)) {
         // An operator may have put a backup in place of the data.
         (_, Some(UnmanagedReason::Observed)) | (Some(_), Some(UnmanagedReason::FailoverOff(_))) => None,
-        (Some(saved_ms), None) => newer_replica(&builder, now.minus(saved_ms)).map(StartStep::FailOver),
+        (Some(saved_ms), None) => newer_replica(&builder, report, now.minus(saved_ms)).map(StartStep::FailOver),
         (None, _) => instead_of_empty_primary(&builder, report),
     };
     step.unwrap_or_else(|| {
@@ -118,12 +120,19 @@ fn role_of_replica(builder: &PlanBuilder<'_>, report: &StartReport) -> StartRole
 
 /// Returns the replica that kept running, if it was connected to the end or past the time at which the primary last saved. Replicas that
 /// restarted are compared by their offsets once the primary runs.
-fn newer_replica(builder: &PlanBuilder<'_>, saved_at: Instant) -> Option<Address> {
+fn newer_replica(builder: &PlanBuilder<'_>, report: &StartReport, saved_at: Instant) -> Option<Address> {
     let purpose = SelectionPurpose::Forced;
-    let mut eligible = select(builder.input, builder.state, purpose, builder.now)
+    let selection = select(builder.input, builder.state, purpose, builder.now);
+    // A replica that has just failed as a candidate gets another try.
+    let failed = selection.ineligible.iter().filter(|(address, why)| {
+        matches!(why, Ineligible::Failed(_)) && answers(builder, **address) && report.waited_ms < RETRY_FAILED_MS
+    });
+    let mut candidates = selection
         .eligible
-        .into_iter();
-    eligible.find(|address| {
+        .iter()
+        .chain(failed.map(|(address, _)| address))
+        .copied();
+    candidates.find(|address| {
         let (Some(member), Some((info, _))) = (builder.group.members.get(address), builder.info(*address)) else {
             return false;
         };
@@ -179,4 +188,50 @@ fn instead_of_empty_primary(builder: &PlanBuilder<'_>, report: &StartReport) -> 
     (!is_overdue).then(|| {
         wait(format!("this primary has no data: waiting for the replicas, which may have it, such as {address} (accept-loss-after-milliseconds)"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::Lineage;
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+
+    use super::*;
+    use crate::planner::testing::scene;
+
+    #[test]
+    fn after_a_restore_the_recorded_primary_starts_as_a_replica_of_its_successor() {
+        let step = |unproven| {
+            let (mut group, now) = (group(), Instant(1_000_000));
+            group.unproven = unproven;
+            group.members.insert(ADDRESSES[1], member("b"));
+            let mut promoted = healthy_info("b", Role::Primary);
+            promoted.lineage = Some(Lineage {
+                replid: "later".into(),
+                replid2: Some("data".into()),
+            });
+            let input = PlannerInput {
+                group: &group,
+                sightings: &BTreeMap::from([(ADDRESSES[1], up_sighting(promoted, now))]),
+                ..scene()
+            };
+            let report = StartReport {
+                host: ADDRESSES[0].ip.to_string(),
+                port: ADDRESSES[0].port,
+                ips: vec![ADDRESSES[0].ip],
+                saved_ms: Some(0),
+                waited_ms: 0,
+            };
+            plan_start(&input, &PlannerState::new(now), &report, now)
+        };
+        let follows =
+            |step| matches!(step, StartStep::Reply(StartRole::Replica { primary, .. }) if primary == ADDRESSES[1]);
+        assert!(follows(step(true)));
+        assert_eq!(
+            step(false),
+            StartStep::Reply(StartRole::Primary),
+            "a stray master is repaired"
+        );
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, DurationMs, Group, Instant, Sighting};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Instant, Sighting};
 
 use crate::detection::ProbeLevels;
 
@@ -51,11 +51,18 @@ impl GroupContext {
     /// Passes the sightings of moved members to the probes at their new addresses. Only this
     /// history shows how stale a replica's data is.
     pub fn transfer_sightings(&mut self, moves: &[(Address, Address)], seen: &BTreeMap<Address, Sighting>) {
+        let is_recorded = |info: &Arc<InstanceInfo>| {
+            let mut recorded = self.group.members.values().flat_map(|member| &member.run_id);
+            recorded.any(|run_id| *run_id == info.run_id)
+        };
         let last = |from| {
-            seen.get(from)
-                .cloned()
-                .map(Arc::new)
-                .or_else(|| self.moved.get(from).cloned())
+            let Some(mut last) = seen.get(from).cloned() else {
+                return self.moved.get(from).cloned();
+            };
+            // The next owner of the address may have replied there already.
+            let is_of_member = last.last_info.as_ref().is_none_or(is_recorded);
+            last.continuity.served_at.take_if(|_| !is_of_member);
+            Some(Arc::new(last))
         };
         let handed = Vec::from_iter(moves.iter().filter_map(|(from, to)| Some((*to, last(from)?))));
         let stays =

@@ -212,6 +212,9 @@ impl SightingBuilder {
             let well_until = detector.unanswered_since().unwrap_or(now);
             sighting.continuity.on_replies(info, detector.ok_at(), well_until);
         }
+        // It may have taken writes as the primary, and ended before this node read its INFO.
+        let is_primary = detector.rules().recorded_role == Role::Primary;
+        sighting.continuity.streamed.take_if(|_| is_primary);
         if sighting.verdict.is_down() && !detector.verdict().is_down() {
             sighting.continuity.ready_at = now;
         }

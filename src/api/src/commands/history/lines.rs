@@ -132,11 +132,13 @@ fn switch(switched: &SwitchRecord) -> String {
         let after = promoted_ms.map_or_else(String::new, |ms| format!(" after {}", format_duration(ms)));
         return format!("! group {group}: {from} was not replaced ({kind}), aborted{after}: {fault}");
     }
+    let was_replica = lost.as_ref().is_some_and(|lost| lost.loss.is_of_replica());
     let lost = lost.as_ref().map(|lost| text::format_loss(&lost.loss));
     if *switched_kind == SwitchKind::Stray {
         let lost = lost.unwrap_or_default();
         let what = match *to == Some(*from) {
             true => "stays the primary",
+            false if was_replica => "resyncs from the primary",
             false => "was a second primary and is a replica again",
         };
         return format!("~ group {group}: {from} {what}: {lost}");

@@ -25,26 +25,16 @@ pub(crate) enum Gap {
 }
 
 pub(crate) fn gap(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Gap {
-    let (info, until) = (replica.info, current_until(builder, replica));
-    let away_ms = until
-        .zip(primary_end(builder, replica))
-        .map(|(until, end)| end.since(until));
-    let (is_from_files, lag_ms) = (is_from_files(builder, replica), lag_ms(builder, replica));
-    let is_dated = if info.aof == AofState::InUse {
-        away_ms.is_some()
-    } else {
-        is_sampled(builder, info)
+    let (info, away_ms, is_from_files) = (replica.info, away_ms(builder, replica), is_from_files(builder, replica));
+    let lag_ms = Some(lag_ms(builder, replica)).filter(|ms| is_from_files || *ms > SHORT_GAP_MS);
+    let is_dated = match info.aof {
+        AofState::InUse => away_ms.is_some(),
+        AofState::Off | AofState::Created => is_sampled(builder, info),
     };
-    let gap = match away_ms
-        .unwrap_or_default()
-        .max(if is_from_files || lag_ms > SHORT_GAP_MS {
-            lag_ms
-        } else {
-            0
-        }) {
+    let gap = match away_ms.max(lag_ms).unwrap_or_default() {
         _ if is_from_files && !is_dated => Gap::Unknown,
         ..=TOGETHER_MS => Gap::None,
-        _ if is_idle_since(builder, info, until) => Gap::Idle,
+        _ if is_idle_since(builder, replica) => Gap::Idle,
         ms => Gap::Known(ms),
     };
     // A primary that was made a replica has everything, and is reinstated during the wait.
@@ -56,6 +46,11 @@ pub(crate) fn gap(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Ga
     }
 }
 
+/// Returns for how long the primary served after the member had left.
+pub(super) fn away_ms(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<DurationMs> {
+    Some(primary_end(builder, replica)?.since(current_until(builder, replica)?))
+}
+
 /// Whether the process has only what it loaded when it started.
 pub(crate) fn is_from_files(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
     is_restarted(builder, replica) && !has_replicated(replica.info)
@@ -63,21 +58,11 @@ pub(crate) fn is_from_files(builder: &PlanBuilder<'_>, replica: ObservedReplica<
 
 /// Returns the latest moment at which the member can have had every write. A chained replica is no newer than the one it is linked to.
 pub(crate) fn current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
-    let source = builder
-        .group
-        .upstream_replica(replica.info)
-        .filter(|_| replica.info.primary_link_up);
-    let source_until = source.and_then(|address| {
+    let source = builder.group.upstream_replica(replica.info);
+    let source_until = source.filter(|_| replica.info.primary_link_up).and_then(|address| {
         let (member, (info, _)) = builder.group.members.get(&address).zip(builder.info(address))?;
-        own_current_until(
-            builder,
-            ObservedReplica {
-                address,
-                member,
-                info: &info,
-            },
-        )
-        .filter(|_| has_replicated(&info))
+        let info = &*info;
+        own_current_until(builder, ObservedReplica { address, member, info }).filter(|_| has_replicated(info))
     });
     own_current_until(builder, replica).map(|own| source_until.map_or(own, |until| own.min(until)))
 }
@@ -103,16 +88,14 @@ fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) ->
         .is_some_and(|its| group.histories.contains(&its.replid));
     let is_live = info.primary_link_up && !is_former && !is_outrun(builder, info);
     let received = received.map(|at| if is_live { builder.now } else { at });
-    let until = received.or(seen.continuity.in_sync_at.max(replaced_at)).or(marked_at)?;
-    let Some(last) = group.switches.last() else {
-        return Some(until);
+    let until = received.or(seen.continuity.in_sync_at.max(replaced_at)).or(marked_at);
+    let Some(last) = group.last_promotion() else {
+        return until;
     };
     let switched_at = builder.instant_of(last.at);
-    let has_left_stream = last
-        .fork
-        .as_ref()
-        .zip(info.position())
-        .is_some_and(|(fork, at)| fork.replid == at.replid);
+    let fork = last.fork.as_ref().zip(info.position());
+    let has_left_stream = fork.is_some_and(|(fork, at)| fork.replid == at.replid);
+    let until = until.or(has_left_stream.then_some(switched_at))?;
     // Nothing was written during the outage that led to a failover.
     let outage_ms = if last.automatic {
         group.config.effective_down_after_ms() + ROUNDING_MS
@@ -124,7 +107,7 @@ fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) ->
 }
 
 /// Returns the last moment at which the primary is known to have served.
-fn primary_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
+pub(super) fn primary_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
     let group = builder.group;
     let served_at = builder.sighting(group.primary)?.continuity.served_at;
     // Replicas in other regions may be connected to a keeper, which outlives the primary.
@@ -141,7 +124,7 @@ fn primary_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Optio
             .filter(|_| is_ahead || served_at.is_none())?;
         Some(until.minus(ROUNDING_MS))
     });
-    let switched_at = group.switches.last().map(|last| builder.instant_of(last.at));
+    let switched_at = group.last_promotion().map(|last| builder.instant_of(last.at));
     let end = served_at
         .max(heard.max())
         .map(|at| at.min(lost_at(builder)))
@@ -172,29 +155,31 @@ fn is_outrun(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
     })
 }
 
-/// Whether the primary's last INFO is from after `since`, and no write that the member lacks was seen.
-fn is_idle_since(builder: &PlanBuilder<'_>, info: &InstanceInfo, since: Option<Instant>) -> bool {
-    let primary = builder
-        .sighting(builder.group.primary)
-        .filter(|seen| seen.last_info_at >= since);
+/// Whether the primary's last INFO is from after the member left, and no write that the member lacks was seen.
+fn is_idle_since(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
+    let (info, since) = (replica.info, current_until(builder, replica));
+    let primary = builder.sighting(builder.group.primary);
+    let primary = primary.filter(|seen| seen.last_info_at >= since);
     let Some((primary, end)) = primary.and_then(|seen| Some((seen, seen.last_info.as_ref()?.position()?))) else {
         return false;
     };
-    let in_file = since.filter(|_| info.aof == AofState::InUse);
+    let in_file = since.filter(|_| info.aof == AofState::InUse && is_from_files(builder, replica));
     let in_file = in_file.and_then(|at| primary.offset_history.offset_at(&end.replid, at));
-    let offset = positions(info)
-        .find(|own| own.replid == end.replid)
-        .map(|own| own.offset)
-        .or(in_file);
+    let own = positions(info).find(|own| own.replid == end.replid);
+    let offset = own.map(|own| own.offset).or(in_file);
     offset.is_some_and(|offset| wrote_only_pings(primary, &ReplicationPosition { offset, ..end }))
         && !is_outrun(builder, info)
 }
 
-/// Whether the samples of a primary's stream show nothing but PINGs after a position.
+/// Whether a primary's stream shows nothing but PINGs after a position.
 fn wrote_only_pings(primary: &Sighting, ReplicationPosition { replid, offset }: &ReplicationPosition) -> bool {
     let (history, until) = (&primary.offset_history, primary.ok_reply_at);
     let since = history.first_exceeded_at(replid, *offset).unwrap_or(until);
+    // Not every INFO is sampled.
+    let latest = primary.last_info.as_ref().and_then(|info| info.position());
+    let latest = latest.filter(|at| at.replid == *replid).map(|at| at.offset);
     let written = history.offset_at(replid, primary.last_info_at.unwrap_or(until));
+    let written = written.map(|sampled| latest.unwrap_or(sampled));
     written.is_some_and(|written| is_only_pings(written.saturating_sub(*offset), until.since(since)))
 }
 
@@ -209,8 +194,7 @@ pub(super) fn lacks_only_pings(builder: &PlanBuilder<'_>, info: &InstanceInfo) -
 fn is_sampled(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
     let (group, seen) = (builder.group, builder.sighting(builder.group.primary));
     let fork = group
-        .switches
-        .last()
+        .last_promotion()
         .and_then(|last| Some(last.fork.as_ref()?.position()));
     let is_dated = |ReplicationPosition { replid, offset }| {
         let earlier = seen.and_then(|seen| {

@@ -73,7 +73,7 @@ fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, info: &Instanc
         None => {
             let role_since = builder.sighting(address).map_or(builder.now, |seen| seen.role_since);
             // A former primary has had its role for longer than it has been a replica by the log.
-            let switched_at = builder.group.switches.last().map(|last| builder.instant_of(last.at));
+            let switched_at = builder.group.last_promotion().map(|last| builder.instant_of(last.at));
             role_since.max(switched_at.unwrap_or_default())
         }
     }

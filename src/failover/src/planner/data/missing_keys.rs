@@ -51,7 +51,7 @@ impl fmt::Display for MissingKeys {
 }
 
 impl MissingKeys {
-    pub(super) fn is_most(self) -> bool {
+    pub fn is_most(self) -> bool {
         self.actual < self.expected / FAR_FEWER
     }
 
@@ -114,19 +114,19 @@ pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, info: &Instan
 
 /// Whether any member had no keys at a later offset of the replica's stream.
 pub(crate) fn are_deleted_later(builder: &PlanBuilder<'_>, replica: &InstanceInfo) -> bool {
-    let Some(own) = replica.position() else { return false };
+    let is_later = |keys, offset| keys == 0 && offset > replica.data_offset();
+    let has_same_stream = |other: &InstanceInfo| match replica.lineage {
+        Some(_) => same_replid(other.lineage.as_ref(), replica.lineage.as_ref()),
+        // Redis before 4.0 has no replication ids.
+        None => other.primary == replica.primary,
+    };
     builder.input.sightings.values().any(|seen| {
-        let latest = seen
-            .last_info
-            .as_deref()
-            .filter(|info| same_replid(info.lineage.as_ref(), replica.lineage.as_ref()));
-        let mut counts = seen
-            .offset_history
-            .key_counts(&own.replid)
-            .iter()
-            .copied()
-            .chain(latest.and_then(KeyCount::of));
-        counts.any(|count| count.keys == 0 && count.offset > own.offset)
+        let latest = seen.last_info.as_deref();
+        let latest = latest.filter(|info| !info.loading && has_same_stream(info));
+        let ids = replica.lineage.iter().map(|lineage| &lineage.replid);
+        let mut counts = ids.flat_map(|replid| seen.offset_history.key_counts(replid));
+        latest.is_some_and(|info| is_later(info.keys, info.data_offset()))
+            || counts.any(|count| is_later(count.keys, count.offset))
     })
 }
 

@@ -54,6 +54,7 @@ impl Case {
             let since = NOW.minus(ms);
             (primary.verdict, primary.ok_reply_at) = (Verdict::Down { since }, since.minus(self.stalled_ms));
         }
+        (primary.continuity.served_at, primary.last_info_at) = (Some(primary.ok_reply_at), Some(Instant(0)));
         let replica_seen = Sighting {
             role_since: NOW.minus(60_000),
             watched_since: NOW.minus(60_000),
@@ -81,6 +82,14 @@ impl Case {
             wait.zip(why)
                 .map(|((on, until), why)| Ineligible::Waiting { on, until, why })
         })
+    }
+
+    /// Whether an automatic failover accepts the replica after a wait.
+    fn waits(&self) -> bool {
+        matches!(
+            self.unfit(SelectionPurpose::Outage),
+            Some(Ineligible::Waiting { until: Some(_), .. })
+        )
     }
 
     fn mark(&self) -> Option<StaleReason> {
@@ -130,22 +139,14 @@ fn a_detached_replica_is_as_old_as_that() {
     detached.old = detached.mark();
     assert_eq!(detached.old, Some(StaleReason::Since(Timestamp(LOG.0 - 60_000))));
     detached.down_ms = Some(1_000);
-    assert_eq!(
-        detached.unfit(SelectionPurpose::Outage),
-        None,
-        "ten times the default down-after"
-    );
+    assert!(detached.waits(), "within ten times the default down-after");
     detached.old = Some(StaleReason::Since(Timestamp(LOG.0 - 302_000)));
     assert_eq!(
         detached.unfit(SelectionPurpose::Outage),
         Some(Ineligible::DisconnectedTooLong)
     );
     detached.down_ms = Some(3_000);
-    assert_eq!(
-        detached.unfit(SelectionPurpose::Outage),
-        None,
-        "the primary died just after that"
-    );
+    assert!(detached.waits(), "the primary died just after that");
 }
 
 /// It was paused, or its packets were dropped: the link tells nothing.
@@ -205,7 +206,7 @@ fn a_planned_move_needs_a_connected_replica() {
         Some(Ineligible::NotConnected)
     );
     assert_eq!(lost.unfit(SelectionPurpose::Planned), Some(Ineligible::NotConnected));
-    assert_eq!(lost.unfit(SelectionPurpose::Outage), None);
+    assert!(lost.waits());
 }
 
 #[test]

@@ -44,7 +44,9 @@ pub(crate) fn awaited(
     let agreed_at = age::lost_at(builder);
     let judged_at = builder.sighting(group.primary).and_then(|seen| match seen.verdict {
         Verdict::Down { since } => seen.continuity.served_at.and(Some(since)),
-        _ => None,
+        // It is back, and the other nodes' votes may not show that yet.
+        Verdict::Up => Some(seen.continuity.ready_at),
+        Verdict::Unknown => None,
     });
     let ready_at = builder.sighting(replica.address).map(|seen| seen.continuity.ready_at);
     let since = agreed_at.max(judged_at.max(ready_at).unwrap_or_default());
@@ -107,7 +109,7 @@ fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Me
         };
         return info.is_none_or(|info| info.loading || may_have_more(&info));
     }
-    let lost_at = builder.now.minus(freshness::primary_down_ms(builder));
+    let lost_at = age::lost_at(builder);
     let had_it = member.has_current_data() && builder.state.was_lost_with_primary(builder.input, address, lost_at);
     (is_primary || had_it) && !is_gone_with_its_data(builder, address)
 }

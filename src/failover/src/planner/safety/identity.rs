@@ -74,14 +74,18 @@ fn foreign_data(
     dir: &DataDir,
 ) -> Option<&'static str> {
     let known = member.quarantine.as_ref().map(|why| why.kind);
-    // An empty snapshot that a dead replica left behind gives any server the group's id.
-    let has_only_written_keys = known == Some(QuarantineKind::ForeignKeys) && info.loaded_nothing();
-    if member.promoted && !member.was_restarted(info) || shows_group_id(group, member, info) && !has_only_written_keys {
+    if member.promoted && !member.was_restarted(info) {
         return None;
     }
     let (has_keys, is_master) = (info.keys > 0 || info.loading, info.role == Role::Primary);
-    if has_keys && (known == Some(QuarantineKind::ForeignKeys) || member.joining && is_master) {
+    // An empty snapshot that a dead replica left behind gives any server the group's id.
+    let shows_id = shows_group_id(group, member, info);
+    let had_foreign_keys = known == Some(QuarantineKind::ForeignKeys) && (!shows_id || info.loaded_nothing());
+    if has_keys && (had_foreign_keys || member.joining && is_master) {
         return Some(Quarantine::FOREIGN_KEYS);
+    }
+    if shows_id {
+        return None;
     }
     if is_master && member.run_id.is_none() && !was_primary(group, address) {
         return Some(NEVER_FOLLOWED);
@@ -224,7 +228,7 @@ pub(crate) fn same_replid(one: Option<&Lineage>, other: Option<&Lineage>) -> boo
 /// Whether the recorded process is a master whose replication id does not reveal where its data
 /// came from. A restarted Redis generates a new id for its first replica, as do Dragonfly and KeyDB
 /// on promotion, without a second id that shows the origin.
-pub(crate) fn has_opaque_replid(member: &Member, info: &InstanceInfo) -> bool {
+fn has_opaque_replid(member: &Member, info: &InstanceInfo) -> bool {
     let same_process = member.run_id.as_ref() == Some(&info.run_id);
     let has_no_origin = member.old.is_some() && info.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
     info.role == Role::Primary && same_process && (has_no_origin || !info.run_id.is_real() || member.lineage.is_none())

@@ -9,7 +9,7 @@ use cfgserver_model::{
 };
 
 use crate::planner::safety::identity;
-use crate::planner::safety::sync_source::{has_lost_data, would_lose_foreign_data};
+use crate::planner::safety::sync_source::has_lost_data;
 use crate::planner::same_process::is_primary_itself;
 use crate::planner::{FleetLookup, Order};
 
@@ -49,7 +49,6 @@ pub fn is_order_still_valid(
                 .any(|info| identity::synced_foreign_data(group, member, info) || identity::is_loading_resync(info))
         }
         // *Known identity*: the data may have come since the order was planned.
-        Order::ReplicaOf { .. } if would_lose_foreign_data(group, address, read.info) => false,
         Order::ReplicaOf { .. } if is_stranger(group, sightings, address, read) => false,
         // Bridges and keepers pass on the data of the primary. The primary may have been restarted without data after the order was
         // planned, and the log may have recorded the empty process.

@@ -42,7 +42,7 @@ fn stays_promoted(member: &Member, info: &InstanceInfo) -> bool {
 /// primary, and for an instance that restarted without its configuration.
 fn has_left(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
     // A former primary that has not been in sync since the last switch.
-    let switched_at = group.switches.last().map_or(Timestamp(0), |switch| switch.at);
+    let switched_at = group.last_promotion().map_or(Timestamp(0), |switch| switch.at);
     let is_promoted = |member: &&Member| match member.old {
         Some(StaleReason::Restarted) => false,
         Some(StaleReason::Since(since)) => since > switched_at,

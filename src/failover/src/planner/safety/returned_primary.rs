@@ -40,7 +40,8 @@ pub(crate) struct SuspectPrimary {
 /// What a primary had when it was started or promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InitialData {
-    Nothing,
+    /// No keys; or before Redis 7, which does not show what it loaded, at most this many.
+    AtMost(u64),
     /// [No keys](InstanceInfo::is_blank), perhaps because they had expired.
     Blank,
     /// The group's history up to this offset.
@@ -59,7 +60,9 @@ impl InitialData {
         match primary.fork_position() {
             Some(fork) => Self::Until(fork.offset),
             None if related(input.group.primary_lineage(), primary.lineage.as_ref()) => Self::Unknown,
-            None if primary.loaded_nothing() || wrote_all_keys => Self::Nothing,
+            None if primary.loaded_nothing() => Self::AtMost(0),
+            // It may have loaded the file of its last full sync all the same. Each key that it has deleted since counts as a change.
+            None if wrote_all_keys => Self::AtMost(primary.keys + primary.unsaved_changes),
             None if primary.is_blank() => Self::Blank,
             // A snapshot without a place is from before the first replica came.
             None if matches!(primary.loaded, LoadedKeys::Snapshot(_)) => Self::Until(0),
@@ -67,8 +70,8 @@ impl InitialData {
         }
     }
 
-    fn is_empty(self) -> bool {
-        matches!(self, Self::Nothing | Self::Blank)
+    pub(crate) fn is_empty(self) -> bool {
+        matches!(self, Self::AtMost(_) | Self::Blank)
     }
 }
 
@@ -282,7 +285,9 @@ fn has_more(
     let is_stale = || freshness::lags_too_far(builder, rival);
     let is_replaceable = || returned.is_emptied || builder.now <= returned.replaceable_until && !is_stale();
     let end = match returned.began_with {
-        InitialData::Nothing => return is_replaceable() && kept_its_data(builder, rival),
+        InitialData::AtMost(loaded) => {
+            return replica.keys > loaded && is_replaceable() && kept_its_data(builder, rival);
+        }
         InitialData::Blank => {
             let was_in_sync = replica.role == Role::Replica && member.old.is_none() && !member.was_restarted(replica);
             let was_in_sync = was_in_sync && !missing_keys::are_deleted_later(builder, replica);

@@ -28,7 +28,7 @@ pub(crate) fn has_lost_data(group: &Group, primary: &InstanceInfo, copier: Optio
 /// Whether this is the process that the last switch promoted. It has lost nothing since, so it is
 /// authoritative even if it is empty.
 fn was_promoted(group: &Group, primary: &InstanceInfo) -> bool {
-    group.switches.last().is_some_and(|last| match &last.to_run_id {
+    group.last_promotion().is_some_and(|last| match &last.to_run_id {
         Some(promoted) => *promoted == primary.run_id && promoted.is_real(),
         // Recorded by an earlier release.
         None => last.fork.is_some() && last.fork == Fork::of(primary),
@@ -55,17 +55,14 @@ pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, addr
         .members
         .get(&address)
         .is_some_and(|member| member.quarantine.is_none());
+    let source = group
+        .upstream_replica(info)
+        .and_then(|source| seen.get(&source)?.last_info.as_deref());
+    let gets_primarys_data = info.is_streaming() && source.is_none_or(|source| source.role == Role::Replica);
     let is_at_rest =
-        group.failover.is_none() && group.outage.is_none() && !info.is_streaming() && !info.is_syncing_or_loading();
+        group.failover.is_none() && group.outage.is_none() && !gets_primarys_data && !info.is_syncing_or_loading();
     let is_alone = address != group.primary && primary.is_some_and(|primary| has_keys_alone(group, primary, info));
     is_trusted && is_at_rest && is_alone
-}
-
-/// Whether an instance that was to join the group empty has since received data of its own, which
-/// replicating would destroy.
-pub(crate) fn would_lose_foreign_data(group: &Group, address: Address, info: &InstanceInfo) -> bool {
-    let joins = group.members.get(&address).is_some_and(|member| member.joining);
-    joins && (info.keys > 0 || info.loading) && info.role == Role::Primary
 }
 
 /// Whether the primary has all data that the other instance ever received from it. Missing keys were then deleted, not
@@ -193,28 +190,5 @@ mod tests {
         assert!(is_left(0, Role::Primary));
         assert!(!is_left(1, Role::Primary), "it is repaired");
         assert!(!is_left(0, Role::Replica), "it follows, and has the same soon");
-    }
-
-    /// The instance was found empty when the group was made, and a client has written to it since.
-    #[test]
-    fn an_instance_that_got_data_before_it_joined_is_not_made_a_replica() {
-        let mut group = group();
-        let address = cfgserver_model::testing::ADDRESSES[1];
-        let loses = |group: &Group, role, keys| {
-            let mut info = healthy_info("b", role);
-            info.keys = keys;
-            would_lose_foreign_data(group, address, &info)
-        };
-        let mut member = group.members.values().next().unwrap().clone();
-        member.joining = true;
-        group.members.insert(address, member);
-        assert!(loses(&group, Role::Primary, 1));
-        assert!(!loses(&group, Role::Primary, 0), "it is still empty");
-        assert!(!loses(&group, Role::Replica, 1), "it has the data of the group");
-        group.members.values_mut().for_each(|member| member.joining = false);
-        assert!(
-            !loses(&group, Role::Primary, 1),
-            "a stray master of the group is repaired"
-        );
     }
 }

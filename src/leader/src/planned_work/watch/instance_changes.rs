@@ -609,7 +609,11 @@ fn has_more_than_primary(
     let has_more = match state.half_data(group).filter(|_| is_former) {
         Some(data) => data == HalfData::Lost && info.keys > 0,
         // Without a record of its history only the number of keys is left.
-        None => info.keys / 2 > known.keys,
+        None => planner::MissingKeys {
+            actual: known.keys,
+            expected: info.keys,
+        }
+        .is_most(),
     };
     let has_more = has_more && joining.copies && !joining.may_discard;
     has_more.then(|| {

@@ -1,5 +1,5 @@
 use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
-use cfgserver_model::{Group, Lineage, ServerRelease, Sighting};
+use cfgserver_model::{Continuity, Group, Lineage, ServerRelease, Sighting};
 use cfgserver_state::State;
 
 use super::*;
@@ -12,6 +12,26 @@ const NOW: Instant = Instant(1_000_000);
 /// The reason against the only replica, if there is one, when its sighting is `seen`.
 fn reason(group: &Group, seen: Sighting, purpose: SelectionPurpose) -> Option<Ineligible> {
     unfit_among(group, &BTreeMap::from([(ADDRESSES[1], seen)]), purpose)
+}
+
+/// The same after the failure of a primary that served until now, and is not awaited.
+fn reason_in_outage(mut group: Group, seen: Sighting) -> Option<Ineligible> {
+    group.config.accept_loss_after_ms = Some(0);
+    let sightings = BTreeMap::from([(ADDRESSES[0], served_until(NOW, None)), (ADDRESSES[1], seen)]);
+    unfit_among(&group, &sightings, SelectionPurpose::Outage)
+}
+
+fn served_until(at: Instant, info: Option<InstanceInfo>) -> Sighting {
+    Sighting {
+        verdict: Verdict::Down { since: at },
+        last_info_at: info.as_ref().map(|_| at),
+        last_info: info.map(Arc::new),
+        continuity: Continuity {
+            served_at: Some(at),
+            ..Continuity::default()
+        },
+        ..Sighting::default()
+    }
 }
 
 fn unfit_among(
@@ -96,14 +116,17 @@ fn each_filter_gives_its_reason() {
     assert_eq!(changed(receives), Some(Ineligible::NothingReceived));
     let lost = |info: &mut InstanceInfo| (info.keys, info.lineage) = (0, None);
     assert_eq!(changed(lost), Some(Ineligible::Empty));
-    let cut_off =
-        |ms: DurationMs| changed(|info| (info.primary_link_up, info.primary_link_down_ms) = (false, Some(ms)));
+    let cut_off = |ms: DurationMs| {
+        let mut info = healthy_info("b", Role::Replica);
+        (info.primary_link_up, info.primary_link_down_ms) = (false, Some(ms));
+        reason_in_outage(healthy().0, up_sighting(info, NOW))
+    };
     assert_eq!(
-        cut_off(300_001),
+        cut_off(301_001),
         Some(Ineligible::DisconnectedTooLong),
-        "ten times the default down-after"
+        "ten times the default down-after, and Redis rounds to seconds"
     );
-    assert_eq!(cut_off(300_000), None);
+    assert_eq!(cut_off(301_000), None);
 }
 
 /// Redis 4.0 to 6.2 report this after a new copy was begun and never arrived.
@@ -227,19 +250,14 @@ fn a_primary_that_came_back_as_a_replica_has_been_down_since_its_replicas_lost_i
     let mut replica = healthy_info("b", Role::Replica);
     (replica.primary_link_up, replica.primary_link_down_ms) = (false, Some(28_000));
     seen.last_info = Some(Arc::new(replica));
-    let primary = |role| Sighting {
-        verdict: Verdict::Down {
-            since: Instant(NOW.0 - 19_000),
-        },
-        last_info: Some(Arc::new(healthy_info("a", role))),
-        ..seen.clone()
-    };
-    let unfit = |role| {
-        let sightings = BTreeMap::from([(ADDRESSES[0], primary(role)), (ADDRESSES[1], seen.clone())]);
+    group.config.accept_loss_after_ms = Some(0);
+    let unfit = |primary| {
+        let sightings = BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], seen.clone())]);
         unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
-    assert_eq!(unfit(Role::Primary), Some(Ineligible::DisconnectedTooLong));
-    assert_eq!(unfit(Role::Replica), None);
+    let master = served_until(NOW.minus(19_000), Some(healthy_info("a", Role::Primary)));
+    assert_eq!(unfit(master), Some(Ineligible::DisconnectedTooLong));
+    assert_eq!(unfit(up_sighting(healthy_info("a", Role::Replica), NOW)), None);
 }
 
 /// A replica may copy from an instance of another group that has taken the address of its primary.
@@ -313,7 +331,10 @@ fn a_replica_that_was_connected_to_the_end_may_have_received_nothing() {
         (replica.replica_offset, replica.keys) = (0, 0);
         (replica.primary_link_up, replica.primary_link_down_ms) = (lost_ms == 0, Some(lost_ms));
         seen.last_info = Some(Arc::new(replica));
-        reason(&group, seen, purpose)
+        match purpose {
+            SelectionPurpose::Outage => reason_in_outage(group, seen),
+            _ => reason(&group, seen, purpose),
+        }
     };
     assert_eq!(unfit(SelectionPurpose::Planned, 0), None);
     assert_eq!(unfit(SelectionPurpose::Outage, 3_000), None);
@@ -328,6 +349,7 @@ fn a_copy_of_a_primary_that_has_written_nothing_is_complete() {
     let (mut group, seen) = healthy();
     group.members.insert(ADDRESSES[0], member("a"));
     group.members.get_mut(&ADDRESSES[1]).unwrap().lineage = None;
+    group.config.accept_loss_after_ms = Some(0);
     let unfit = |written: u64| {
         let mut primary = healthy_info("a", Role::Primary);
         primary.primary_offset = written;
@@ -338,7 +360,10 @@ fn a_copy_of_a_primary_that_has_written_nothing_is_complete() {
             last_info: Some(Arc::new(info)),
             ..seen.clone()
         };
-        let sightings = BTreeMap::from([(ADDRESSES[0], with(primary)), (ADDRESSES[1], with(replica))]);
+        let sightings = BTreeMap::from([
+            (ADDRESSES[0], served_until(NOW, Some(primary))),
+            (ADDRESSES[1], with(replica)),
+        ]);
         unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
     assert_eq!(unfit(0), None);
@@ -394,40 +419,44 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
         let (mut group, seen) = healthy();
         let mut replica = healthy_info("b", Role::Replica);
         (replica.keys, replica.replica_offset) = (0, 160);
+        group.config.accept_loss_after_ms = Some(0);
         cut_off(&mut replica);
         change(&mut group, &mut replica);
         let with = |info: InstanceInfo| Sighting {
             last_info: Some(Arc::new(info)),
             ..seen.clone()
         };
-        let mut sightings = BTreeMap::from([(ADDRESSES[1], with(replica))]);
-        if let Some((offset, keys)) = written {
-            let mut primary = healthy_info("a", Role::Primary);
-            (primary.primary_offset, primary.keys) = (offset, keys);
-            sightings.insert(ADDRESSES[0], with(primary));
-        }
+        let primary = written.map(|(primary_offset, keys)| InstanceInfo {
+            primary_offset,
+            keys,
+            ..healthy_info("a", Role::Primary)
+        });
+        let sightings = BTreeMap::from([
+            (ADDRESSES[0], served_until(NOW, primary)),
+            (ADDRESSES[1], with(replica)),
+        ]);
         unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
     let as_is = |_: &mut Group, _: &mut InstanceInfo| {};
-    let empty = Some(Ineligible::Empty);
     assert_eq!(
         unfit(Some((100, 10)), &as_is),
         None,
         "past the offset at which the primary last had keys"
     );
     assert_eq!(unfit(Some((160, 0)), &as_is), None, "the primary was seen empty too");
-    assert_eq!(unfit(Some((160, 10)), &as_is), empty, "at that offset, without keys");
-    assert_eq!(unfit(Some((200, 10)), &as_is), empty, "there are newer keys");
+    let behind = Some(Ineligible::Behind);
+    assert_eq!(unfit(Some((160, 10)), &as_is), behind, "at that offset, without keys");
+    assert_eq!(unfit(Some((200, 10)), &as_is), behind, "there are newer keys");
     assert_eq!(unfit(None, &as_is), None, "this process had keys of this stream");
     let never_had = |group: &mut Group, _: &mut InstanceInfo| {
         group.members.get_mut(&ADDRESSES[1]).unwrap().non_empty = false;
     };
-    assert_eq!(unfit(None, &never_had), empty, "it may not have got the first key");
+    assert_eq!(unfit(None, &never_had), behind, "it may not have got the first key");
     let other_stream = |_: &mut Group, info: &mut InstanceInfo| {
         info.lineage.as_mut().unwrap().replid = "of a primary that came back empty".into();
         info.lineage.as_mut().unwrap().replid2 = Some("data".into());
     };
-    assert_eq!(unfit(None, &other_stream), empty);
+    assert_eq!(unfit(None, &other_stream), behind);
 }
 
 /// A hung primary may continue and acknowledge writes: a switch to a stray master would lose them.

@@ -327,6 +327,8 @@ fn a_master_that_was_never_a_replica_or_got_keys_while_joining_is_unrelated() {
         [joining(0).kind(), joining(1).kind()],
         [None, Some(QuarantineKind::ForeignKeys)]
     );
+    let with_id = joining(1).with(|it| it.info.lineage = lineage("data"));
+    assert_eq!(with_id.kind(), Some(QuarantineKind::ForeignKeys));
 }
 
 #[test]
