@@ -11,9 +11,6 @@ pub(crate) struct ExpectedFailure {
     cause: &'static str,
 }
 
-const LEFTOVER_SNAPSHOT: &str = "Redis 6.2 does not show what it loaded. A primary without persistence that loaded the snapshot of its \
-    last full sync, and has had more changes than it has keys, looks like one that started empty";
-
 pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
@@ -23,35 +20,11 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             completed",
     },
     ExpectedFailure {
-        simulator: &groups::SIMULATOR,
-        seed: 43_705,
-        invariant: "the last copy is not overwritten",
-        cause: "The primary restarted without a position and with less than a replica. The report on the last switch is taken to cover \
-            that replica, although its history ended with the restart",
-    },
-    ExpectedFailure {
-        simulator: &groups::SIMULATOR,
-        seed: 2_264_800_714_000_008_505,
-        invariant: "a primary that restarted with its data stays",
-        cause: "Redis before 4.0 has no replication ids, so a replica that missed the deletion of all keys is not compared with the others",
-    },
-    ExpectedFailure {
         simulator: &workloads::SIMULATOR,
-        seed: 71_717,
-        invariant: "old data is not promoted before the wait is over",
-        cause: "The primary served for under half a second between two samples of its offset, and counts as idle",
-    },
-    ExpectedFailure {
-        simulator: &workloads::SIMULATOR,
-        seed: 1_160_482_123_000_003_484,
-        invariant: "a primary that restarted with its data stays",
-        cause: LEFTOVER_SNAPSHOT,
-    },
-    ExpectedFailure {
-        simulator: &workloads::SIMULATOR,
-        seed: 1_160_482_123_000_013_988,
-        invariant: "a primary that restarted with its data stays",
-        cause: LEFTOVER_SNAPSHOT,
+        seed: 11_025_736,
+        invariant: "65 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored from a backup that is two failovers old, and the primary then loses its data. Redis keeps two \
+            replication ids, so no instance shows one that the backup knows",
     },
 ];
 

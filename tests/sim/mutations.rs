@@ -71,8 +71,6 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             Kind::Fast,
             Mutation::StageForgotten
             | Mutation::RepeatedSwitch
-            // Expected failure: none of these seeds catches it.
-            | Mutation::StallJudged
             | Mutation::NewestVouchesForAll
             | Mutation::QuarantinedOnRecord
             | Mutation::TopologyKept
@@ -102,6 +100,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
         (
             Kind::Fast,
             Mutation::AnyProcessCompletes
+            | Mutation::StallJudged
             | Mutation::EventBeforeCommit
             | Mutation::OrderAfterLease
             | Mutation::CarelessRepair

@@ -162,11 +162,9 @@ impl Coordinated {
         let Some(candidate) = scene.server_at(failover.candidate) else {
             return Ok(());
         };
-        if self.wiped.contains(&(group, failover.epoch)) {
-            return Ok(());
-        }
         let promoted = candidate.is_primary() && candidate.run_id() == failover.candidate_run_id;
-        if promoted && candidate.second_offset < *written {
+        let is_wiped = self.wiped.contains(&(group, failover.epoch));
+        if promoted && candidate.second_offset < *written && !Exemption::Race.applies(scene, is_wiped) {
             let has = candidate.second_offset;
             return Err(format!("{} has {has} of {written} bytes", candidate.name));
         }

@@ -44,8 +44,11 @@ pub(super) fn shows_other_files(server: &Server) -> bool {
 /// Whether `status` asks an operator to look at a member. This is a condition of an exemption, never its cause.
 pub(super) fn is_reported(scene: &dyn Scene, group: &Group, address: Address) -> bool {
     let has_only_keys = |node| {
-        let seen = [group.primary, address].map(|address| Some((address, scene.sighting(node, group.id, address)?)));
-        has_the_only_keys(group, &seen.into_iter().flatten().collect(), address)
+        let seen = group
+            .members
+            .keys()
+            .filter_map(|address| Some((*address, scene.sighting(node, group.id, *address)?)));
+        has_the_only_keys(group, &seen.collect(), address)
     };
     let member = group.members.get(&address);
     member.is_some_and(|member| member.quarantine.is_some() || member.promoted)

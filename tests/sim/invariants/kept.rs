@@ -22,6 +22,7 @@ impl Invariant for Kept {
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         self.replaced.note(scene, fact);
         let Fact::Opening {
+            node,
             group,
             kind: FailoverKind::Emptied,
             candidate,
@@ -41,7 +42,9 @@ impl Invariant for Kept {
         let (server, deposed) = (&fleet.servers[chosen], &fleet.servers[primary]);
         // INFO from just before a copy shows the data that the replica had.
         let is_known = |at: u64| at + KNOWN_MS < scene.now() || at < deposed.started_at;
+        let read = scene.received(*node, group.id, group.primary).info;
         let is_as_seen = deposed.serves(scene.now())
+            && read.is_some_and(|(_, info)| info.run_id == deposed.run_id())
             && self.replaced.overwritten_at(chosen).is_none_or(is_known)
             && server.running
             && server.run_id() == *run_id
@@ -54,8 +57,8 @@ impl Invariant for Kept {
                 && fleet.keys(who) == 0
                 && other.lineage == server.lineage
         };
-        let is_deleted_unseen = fleet.keys(primary) == 0
-            && fleet.changed_at(primary) + READ_MS > deposed.stopped_at
+        let is_deleted_unseen = deposed.loaded_keys == 0
+            && fleet.loaded_changed_at(primary) + READ_MS > deposed.stopped_at
             && !fleet.servers.iter().enumerate().any(has_deletion);
         let has_kept_data = fleet.origin_of_data(chosen) == fleet.origin_of_data(primary);
         if !has_kept_data || Exemption::Race.applies(scene, !is_as_seen) {

@@ -21,6 +21,8 @@ pub(super) struct LastCopy {
     reported_at: BTreeMap<GroupId, u64>,
     /// Processes whose loss was reported. Without a stream to count, a second report would say the same.
     reported: BTreeSet<RunId>,
+    /// Processes that the nodes have promoted.
+    promoted: BTreeSet<RunId>,
     /// When the first order to follow left that an instance has not carried out yet.
     sent_at: BTreeMap<Address, u64>,
     /// The first loss of each group that is not reported yet.
@@ -53,7 +55,7 @@ impl Invariant for LastCopy {
             } => {
                 self.sent_at.insert(*address, scene.now());
                 let repaired = applied.group(*group).filter(|group| group.failover.is_none());
-                return repaired.map_or(Ok(()), |group| check_source(scene, group, *address));
+                return repaired.map_or(Ok(()), |group| check_source(scene, group, *address, &self.promoted));
             }
             Fact::OrderDone {
                 group,
@@ -69,6 +71,11 @@ impl Invariant for LastCopy {
                 };
                 self.orders.insert(*server, follow);
             }
+            Fact::OrderDone {
+                server,
+                order: Order::Promote,
+                ..
+            } => _ = self.promoted.insert(scene.fleet().servers[*server].run_id()),
             // Instances that join or leave are judged by `discarded`.
             Fact::VisitDone { server, .. } => _ = self.orders.remove(server),
             Fact::Committed { events, .. } => {
@@ -132,7 +139,7 @@ impl LastCopy {
 }
 
 /// Checks that a repair does not send an instance with keys to a primary that is known to have none to offer.
-fn check_source(scene: &dyn Scene, group: &Group, address: Address) -> Result<(), String> {
+fn check_source(scene: &dyn Scene, group: &Group, address: Address, promoted: &BTreeSet<RunId>) -> Result<(), String> {
     let fleet = scene.fleet();
     let Some((who, primary)) = fleet.at(address).zip(fleet.member(group, group.primary)) else {
         return Ok(());
@@ -148,7 +155,7 @@ fn check_source(scene: &dyn Scene, group: &Group, address: Address) -> Result<()
             server.name, source.name
         ));
     }
-    let was_promoted = source.was_in_sync;
+    let was_promoted = source.was_in_sync || promoted.contains(&source.run_id());
     if source.running && is_known(source.started_at) && fleet.has_nothing(primary) && !was_promoted {
         return Err(format!(
             "{} is sent to copy {}, which is back empty",

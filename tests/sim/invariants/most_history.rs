@@ -90,10 +90,10 @@ fn settled_on(scene: &dyn Scene, leader: &Leader, group: &Group, primary: Index)
     Ok(())
 }
 
-/// Whether a replica has the stream that the primary says it comes from.
+/// Whether a replica has the stream that the primary says it comes from, or the primary has started without a file and still has nothing.
 fn is_comparable(scene: &dyn Scene, who: Index, primary: Index) -> bool {
-    let servers = &scene.fleet().servers;
-    servers[primary].second_lineage == Some(servers[who].lineage)
+    let (fleet, server) = (scene.fleet(), &scene.fleet().servers[primary]);
+    server.second_lineage == Some(fleet.servers[who].lineage) || !server.found_file && fleet.has_nothing(primary)
 }
 
 /// Whether the leader sees that a replica still has its data, since the primary is back.

@@ -1,12 +1,14 @@
 //! A failover waits as many seconds as its candidate is known to lack, at most as long as the operator has configured: the primary may be
 //! back with those writes.
 
+use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::{FailoverKind, Group, NodeId};
 
 use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
+use super::well::is_accepted;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
-use crate::redis::{Replica, Server};
+use crate::redis::{Replica, Server, Span};
 
 /// The manual: a replica may have been away for ten times down-after, and a busy one may lag by 20 s.
 const AWAY_DOWN_AFTERS: u64 = 10;
@@ -44,10 +46,11 @@ pub(super) fn known_gap_ms(scene: &dyn Scene, node: NodeId, group: &Group, repli
         _ if replica.was_in_sync => return None,
         _ => missed.first.max(fleet.in_sync_at(who)) + READ_MS,
     };
-    // A primary takes no writes while it loads.
-    let (started_at, loaded_at) = (fleet.servers[primary].started_at, fleet.servers[primary].loading_until);
-    let loading_ms = loaded_at.min(until).saturating_sub(started_at.max(since));
-    until.checked_sub(since + loading_ms).filter(|_| !replica.is_primary())
+    let (first, last) = (since, until);
+    let interrupted_ms = fleet.interrupted_ms(primary, Span { first, last });
+    until
+        .checked_sub(since + interrupted_ms)
+        .filter(|_| !replica.is_primary())
 }
 
 #[derive(Default)]
@@ -83,7 +86,10 @@ impl Invariant for OldData {
             return Ok(());
         }
         scene.judges(self.name());
-        let gap_ms = known_gap_ms(scene, *node, group, server).filter(|_| lost.persists());
+        // A primary in a region that an operator has declared lost does not return.
+        let is_given_up = applied.taken_over_by(group.primary, applied.header().now).is_some();
+        let may_return = lost.persists() && is_accepted(group, lost) && !is_given_up;
+        let gap_ms = known_gap_ms(scene, *node, group, server).filter(|_| may_return);
         let Some((gap_ms, missed)) = gap_ms.zip(fleet.missed_writes(chosen, primary)) else {
             return Ok(());
         };

@@ -37,7 +37,9 @@ impl Invariant for Started {
                 && fleet.in_sync_at(*who) >= own.stopped_at
                 && replica.priority > 0;
             let is_copy = replica.running && replica.was_in_sync && !replica.is_stranger && replica.home == own.home;
-            let is_better = own.offset == 0 || was_connected && fleet.missed_writes(*server, *who).is_some();
+            // A file may be empty. Only a replica's link proves that it has more than the file.
+            let is_empty = own.offset == 0 && (!own.found_file || replica.follows.is_some());
+            let is_better = is_empty || was_connected && fleet.missed_writes(*server, *who).is_some();
             is_copy && fleet.keys(*who) > 0 && is_better
         };
         // The leader must have heard from the replica while the instance asked.

@@ -1,6 +1,6 @@
 //! A process that is not trusted is neither recorded nor ordered (*known identity*): what is on record about a
 //! quarantined member stays as it was, and with `identity strict` only those are trusted that were recorded while it
-//! was open, the first one at the address that MONITOR named, and those that an operator had join.
+//! was open, the first primary that MONITOR led to, and those that an operator had join.
 
 use std::collections::BTreeSet;
 
@@ -80,7 +80,11 @@ impl Trusted {
                 continue;
             }
             let process = (group.id, *address, run_id.clone());
-            if let Some(old) = old.filter(|old| is_strict(old) && !is_vouched_for(old, *address)) {
+            // MONITOR may have named a replica, whose source becomes the primary.
+            let is_first_primary = |old: &Group| {
+                is_vouched_for(old, *address) || *address == group.primary && is_vouched_for(old, old.primary)
+            };
+            if let Some(old) = old.filter(|old| is_strict(old) && !is_first_primary(old)) {
                 scene.judges(self.name());
                 if !self.processes.contains(&process) {
                     return Err(format!(

@@ -20,6 +20,8 @@ const RECENT_MS: u64 = 2_000;
 pub(super) struct Well {
     /// When the nodes listed the members that the world did not begin with.
     listed_at: BTreeMap<(GroupId, Address), u64>,
+    /// The origin of the data that each group's primary served last.
+    served: BTreeMap<GroupId, u32>,
 }
 
 impl Invariant for Well {
@@ -29,6 +31,13 @@ impl Invariant for Well {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         if let Fact::Committed { before, after, .. } = fact {
+            let fleet = scene.fleet();
+            let primaries = after
+                .groups()
+                .filter_map(|group| Some((group.id, fleet.member(group, group.primary)?)));
+            let serving = primaries.filter(|(_, who)| fleet.servers[*who].serves(scene.now()));
+            self.served
+                .extend(serving.map(|(group, who)| (group, fleet.origin_of_data(who))));
             scene.judges(self.name());
             for group in after.groups() {
                 let known = before.group(group.id);
@@ -131,8 +140,15 @@ impl Well {
         if group.config.quorum as usize > scene.state().electorate().count() {
             return None;
         }
-        let is_copy =
-            |who: Index| fleet.origin_of_data(who) == fleet.origin_of_data(primary) && !fleet.has_nothing(who);
+        // A primary that has copied an unrelated server passes on data that is not the group's.
+        let is_foreign = lost.was_overwritten
+            && self
+                .served
+                .get(&group.id)
+                .is_some_and(|served| *served != fleet.origin_of_data(primary));
+        let is_copy = |who: Index| {
+            fleet.origin_of_data(who) == fleet.origin_of_data(primary) && !fleet.has_nothing(who) && !is_foreign
+        };
         let is_recent = |who: Index| {
             let has_writes = fleet.missed_writes(who, primary).is_none_or(|missed| {
                 let is_empty = fleet.keys(who) == 0 && fleet.keys(primary) > 0;

@@ -87,6 +87,12 @@ impl Fleet {
         self.content_at(self.position(who)).at
     }
 
+    /// When the keys that an instance loaded at its start were written last.
+    pub(crate) fn loaded_changed_at(&self, who: Index) -> u64 {
+        let server = &self.servers[who];
+        self.content_at((server.loaded_lineage, server.second_offset)).at
+    }
+
     /// The first stream of an instance's history. Data with another origin is unrelated.
     pub(crate) fn origin_of_data(&self, who: Index) -> u32 {
         let first = self.lineages.ancestry(self.position(who)).last();
@@ -126,6 +132,15 @@ impl Fleet {
     /// The writes that `holder` has and `who` lacks.
     pub(crate) fn missed_writes(&self, who: Index, holder: Index) -> Option<Span> {
         self.writes_only_on(holder, std::iter::once(who))
+    }
+
+    /// For how long within `span` a restart or a switch interrupted the writes that `holder` has.
+    pub(crate) fn interrupted_ms(&self, holder: Index, span: Span) -> u64 {
+        let own = self.position(holder);
+        let writes = Vec::from_iter(self.ledger.writes.iter().filter(|(_, write)| self.holds(own, *write)));
+        let interruptions = writes.windows(2).filter(|pair| pair[0].1.0 != pair[1].1.0);
+        let within = |pair: &[&(u64, Position)]| pair[1].0.min(span.last).saturating_sub(pair[0].0.max(span.first));
+        interruptions.map(within).sum()
     }
 
     /// Counts the writes that PSYNC would return from `fork` on, or fails where Redis would demand a full resync.

@@ -42,9 +42,12 @@ impl Fleet {
 
     /// What a stopped instance has on its disk is a snapshot from so many bytes before its end.
     pub(crate) fn keep_old_snapshot(&mut self, who: Index, bytes: u64) {
+        let (lineage, offset) = (self.servers[who].lineage, self.servers[who].offset);
+        // A snapshot does not end in the middle of a write.
+        let saved = self.content_at((lineage, offset.saturating_sub(bytes))).offset;
         let server = &mut self.servers[who];
         if server.saves && !server.appends && !server.running {
-            server.offset = server.offset.saturating_sub(bytes).max(server.offset.min(2));
+            server.offset = saved.max(offset.min(2));
             // A snapshot from before a promotion has the id of that time.
             let streams = self.lineages.ancestry((server.lineage, server.offset + 1));
             let reaching = streams.take_while(|(_, offset)| *offset > server.offset).last();
