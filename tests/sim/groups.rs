@@ -12,6 +12,10 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     regression_seeds: &[
+        767_991_539_000_004_085,
+        767_991_539_000_006_398,
+        767_991_539_000_011_307,
+        767_991_539_000_014_607,
         12_000_142,
         12_002_397,
         12_006_106,

@@ -55,6 +55,7 @@ impl Invariant for Brake {
         let Command::OpenFailover {
             group,
             kind: FailoverKind::Automatic,
+            candidate,
             ..
         } = command.as_ref()
         else {
@@ -65,7 +66,8 @@ impl Invariant for Brake {
         };
         // Whoever gives a region up wants all of its groups to move now.
         let is_taken_over = !before.header().takeovers.is_empty();
-        if is_taken_over || nodes(scene).any(|node| node.skewed) {
+        // A primary that gets its role back is not replaced.
+        if is_taken_over || *candidate == group.primary || nodes(scene).any(|node| node.skewed) {
             return Ok(());
         }
         // The process that was replaced runs on as a member, and had followed for a while before the present primary was lost.

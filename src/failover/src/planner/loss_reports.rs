@@ -25,7 +25,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
             .filter(|(info, _)| info.role == Role::Replica && !info.primary_link_up)?;
         let (primary, _) = builder
             .info(group.primary)
-            .filter(|_| builder.state.suspect_primary.is_none())?;
+            .filter(|(primary, _)| primary.role == Role::Primary && builder.state.suspect_primary.is_none())?;
         let lost = surplus_report(group, (*address, &info), None, Some(&primary), builder.input.times.wall)?;
         let is_proven = matches!(lost.loss, WriteLoss::Unknown { bytes_max: Some(_), .. });
         report(builder, lost).filter(|_| is_proven && info.primary.is_none_or(|source| source == group.primary))

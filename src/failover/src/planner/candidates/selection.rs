@@ -205,7 +205,7 @@ pub fn select(input: &PlannerInput<'_>, memory: &PlannerState, purpose: Selectio
             )),
         }
     }
-    align_gaps_with_offsets(&mut fit);
+    align_with_offsets(&mut fit);
     fit.sort_unstable_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
     // Worse data does not overtake the best while that waits.
     let best = fit
@@ -239,8 +239,9 @@ fn waiting_reason(
     Ineligible::Waiting { on, until, why }
 }
 
-/// Gives no replica a larger gap than one that has less of the same stream: gaps are estimates, offsets are exact.
-fn align_gaps_with_offsets(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
+/// Ranks no replica below one that has less of the same stream: gaps are estimates, and a full sync drops the second replication id.
+/// Offsets are exact.
+fn align_with_offsets(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
     for place in 0..fit.len() {
         let (rank, _, info) = &fit[place];
         let has_less = |(other, _, its): &&(Rank, Address, Arc<InstanceInfo>)| {
@@ -248,7 +249,8 @@ fn align_gaps_with_offsets(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
             is_comparable && its.data_offset() <= info.data_offset()
         };
         let least = fit.iter().filter(has_less).map(|(other, ..)| other.gap).min();
-        fit[place].0.gap = least.unwrap_or(rank.gap);
+        let other_lineage = rank.other_lineage && fit.iter().filter(has_less).all(|(other, ..)| other.other_lineage);
+        (fit[place].0.gap, fit[place].0.other_lineage) = (least.unwrap_or(rank.gap), other_lineage);
     }
 }
 

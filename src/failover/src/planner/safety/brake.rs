@@ -4,7 +4,7 @@
 //! an hour, further switches back off exponentially. The brake does not apply to a process that is
 //! known to be gone, to a primary that restarted empty, or to SENTINEL FAILOVER.
 
-use cfgserver_model::{DurationMs, Group, Switch, Timestamp};
+use cfgserver_model::{DurationMs, Group, StaleReason, Switch, Timestamp};
 
 /// Switches older than this do not count.
 const WINDOW_MS: DurationMs = 3_600_000;
@@ -59,7 +59,9 @@ fn is_false_alarm(group: &Group, switch: &Switch) -> bool {
     };
     let mut later = group.switches.iter().filter(|later| later.revision > switch.revision);
     let member = group.members.get(&group.former_primary_of(switch));
-    member.is_some_and(|member| member.run_id.as_ref() == Some(replaced) && member.old.is_none())
+    // The switch marks its former primary as stale. A later mark is from a later loss of the link.
+    let was_in_sync = |old| matches!(old, StaleReason::Since(since) if since > switch.at);
+    member.is_some_and(|member| member.run_id.as_ref() == Some(replaced) && member.old.is_none_or(was_in_sync))
         || later.any(|later| later.from_run_id.as_ref() == Some(replaced))
 }
 

@@ -9,10 +9,10 @@ use cfgserver_model::{
 
 use crate::planner::candidates::selection::{SelectionPurpose, select};
 use crate::planner::data::freshness::{self, SHORT_GAP_MS};
-use crate::planner::data::{ObservedReplica, missing_keys, waiting};
+use crate::planner::data::{ObservedReplica, age, missing_keys, waiting};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data};
-use crate::planner::safety::identity::{related, same_replid};
+use crate::planner::safety::identity::{of_group_lineage, related, same_replid};
 use crate::planner::stages::no_failover;
 use crate::planner::{Ineligible, PlannerInput, PlannerState, host_names, maintenance};
 
@@ -263,6 +263,19 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, rival: ObservedReplica<'_>) -> Re
     }
 }
 
+/// Whether a replica has synced with the primary's present process, under an id that this process drew after its last INFO.
+fn has_unseen_id(builder: &PlanBuilder<'_>, ObservedReplica { address, member, info }: ObservedReplica<'_>) -> bool {
+    let (group, read_at) = (builder.group, builder.info(address).map(|(_, at)| at));
+    let started_at = builder
+        .info(group.primary)
+        .map(|(primary, at)| at.minus(primary.uptime_s * 1_000));
+    let linked_at = read_at
+        .and_then(|at| info.received_until(at))
+        .map(|at| at.minus(age::ROUNDING_MS));
+    let is_linked_since = info.primary == Some(group.primary) && (info.primary_link_up || linked_at > started_at);
+    is_linked_since && !of_group_lineage(group, member, info) && !group.shares_history_with(info)
+}
+
 fn has_more(
     builder: &PlanBuilder<'_>,
     rival: ObservedReplica<'_>,
@@ -271,7 +284,7 @@ fn has_more(
 ) -> bool {
     let (group, member, replica) = (builder.group, rival.member, rival.info);
     let copies_it = match &replica.lineage {
-        Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()),
+        Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()) || has_unseen_id(builder, rival),
         None => primary.keys > 0 && in_sync(group, replica),
     };
     // An instance that was promoted in another region has more itself.
