@@ -4,6 +4,7 @@ import argparse
 import json
 import os
 import platform
+import random
 import signal
 import sys
 import time
@@ -11,9 +12,13 @@ from pathlib import Path
 
 import emptied
 import measures
+import partitions.report
+import partitions.runner
 import proxied
 import table
 from measures import say
+from partitions.layouts import LAYOUTS, SOAK_LAYOUTS
+from partitions.run import SIDES, Run, Soak
 from planes import Cfgserver, Sentinel
 from processes import Redis
 from proxies import KINDS
@@ -34,7 +39,7 @@ def arguments():
     parser.add_argument("--only", choices=["redis-sentinel", "cfgserver"], help="measure one of the two")
     parser.add_argument("--measure", action="append", choices=[*PAIRED, *OWN, *proxied.MEASURES],
                         help="run only this measurement (repeatable)")
-    parser.add_argument("--minutes", type=float, default=45, help="give up after this long (default 45)")
+    parser.add_argument("--minutes", type=float, default=45, help="give up after this long, not counting --random (default 45)")
     parser.add_argument("--raw", default=None, help="file for the raw numbers (default: target/compare/<time>.json)")
     parser.add_argument("--proxies", action="store_true", help="measure outages for clients of a proxy instead")
     parser.add_argument("--emptied", action="store_true",
@@ -44,7 +49,17 @@ def arguments():
     parser.add_argument("--stories", nargs="*", choices=STORIES, metavar="NAME",
                         help="run failure stories instead (default: all), and exit with 1 if one ends worse than under Sentinel "
                              f"without a stated reason. The stories: {', '.join(STORIES)}")
-    parser.add_argument("--jobs", type=int, default=3, metavar="N", help="with --stories: number of concurrent runs (default 3)")
+    parser.add_argument("--partitions", nargs="*", choices=LAYOUTS, metavar="LAYOUT",
+                        help="count the writes that a network partition loses instead, under Sentinel and under cfgserver without and "
+                             "with confirming-replicas. Exits with 1 if cfgserver with the setting loses a write that WAIT confirmed or "
+                             "has two writable primaries, or if a group does not recover. Needs root and nftables. "
+                             f"The layouts (default: all): {', '.join(LAYOUTS)}")
+    parser.add_argument("--random", type=int, metavar="SECONDS",
+                        help="with --partitions: inject random partitions and crashes for this long, only with confirming-replicas "
+                             f"(default layouts: {', '.join(SOAK_LAYOUTS)})")
+    parser.add_argument("--seed", type=int, metavar="N",
+                        help="with --random: repeat the faults of an earlier run, though not their exact timing (default: a new seed)")
+    parser.add_argument("--jobs", type=int, metavar="N", help="number of concurrent runs of --stories (default 3) or --partitions (default 4)")
     parser.add_argument("--baseline", type=baseline, default={}, metavar="FILE",
                         help="with --stories: take Sentinel's outcomes from the raw numbers of an earlier run")
     parser.add_argument("--redis", metavar="FILE", help="the redis-server to monitor (default: the one in PATH)")
@@ -54,8 +69,17 @@ def arguments():
     given = parser.parse_args()
     if given.proxies and not any(getattr(given, kind.name) for kind in KINDS):
         parser.error("--proxies needs the binary of one: " + " or ".join(f"--{kind.name} FILE" for kind in KINDS))
-    if given.jobs < 1:
+    if given.jobs is not None and given.jobs < 1:
         parser.error("--jobs must be at least 1")
+    if given.seed is not None and given.random is None:
+        parser.error("--seed needs --random")
+    if given.random is not None and (given.partitions is None or given.random < 1 or given.only == Sentinel.name):
+        parser.error("--random needs --partitions and at least 1 second, and runs only cfgserver")
+    if given.partitions is not None:
+        if given.stories is not None or given.emptied or given.proxies:
+            parser.error("--partitions cannot be combined with --stories, --emptied or --proxies")
+        if missing := partitions.runner.missing_requirements():
+            parser.error(f"--partitions needs {', '.join(missing)}")
     return given
 
 
@@ -78,11 +102,13 @@ def main():
 
     signal.signal(signal.SIGALRM, give_up)
     signal.signal(signal.SIGTERM, interrupted)
-    signal.alarm(int(given.minutes * 60))
+    signal.alarm(int(given.minutes * 60) + (given.random or 0))
     results, failed = {}, []
     try:
         if given.stories is not None:
             run_stories(given, planes, Path(raw).with_suffix(".logs"), results, failed)
+        elif given.partitions is not None:
+            run_partitions(given, planes, Path(raw).with_suffix(".logs"), results, failed)
         elif given.emptied:
             results = emptied.measure(planes, given.runs or 5, failed, cases(given.case))
         elif given.proxies:
@@ -96,6 +122,8 @@ def main():
             facts = {"machine": platform.platform(), "cpus": os.cpu_count(), "runs": given.runs, "results": results}
             json.dump(facts, file, indent=1)
     page = report if given.stories is not None else emptied if given.emptied else proxied if given.proxies else table
+    if given.partitions is not None:
+        page = partitions.report
     text, reached = page.lines(results)
     print()
     print("\n".join(text))
@@ -126,7 +154,22 @@ def run_stories(given: argparse.Namespace, planes: list[runner.PlaneType], logs:
             results[name][Sentinel.name] = outcome
     say(f"logs: {logs}")
     runs = [(STORIES[name], plane) for name, outcomes in results.items() for plane in planes if plane.name not in outcomes]
-    runner.run_all(runs, given.jobs, logs, results, failed)
+    runner.run_all(runs, given.jobs or 3, logs, results, failed)
+
+
+def run_partitions(given: argparse.Namespace, planes: list[runner.PlaneType], logs: Path, results: partitions.runner.Results,
+                   failed: list[str]) -> None:
+    """Runs the set test on the selected layouts, and keeps the logs of all processes."""
+    sides = [side for side in SIDES if side.plane in planes]
+    layouts, soak = given.partitions or LAYOUTS, None
+    if given.random:
+        sides = [side for side in sides if side.confirming]
+        layouts = given.partitions or SOAK_LAYOUTS
+        soak = Soak(given.random, random.randrange(1_000_000) if given.seed is None else given.seed)
+        say(f"seed: {soak.seed}")
+    say(f"logs: {logs}")
+    runs = [Run(LAYOUTS[name], side, soak, Cfgserver.binary, Redis.program) for name in dict.fromkeys(layouts) for side in sides]
+    partitions.runner.run_all(runs, given.jobs or 4, logs, results, failed)
 
 
 def baseline(path: str) -> dict[str, dict[str, object]]:

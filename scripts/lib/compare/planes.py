@@ -4,7 +4,7 @@ import os
 import subprocess
 import time
 
-from processes import wait_until
+from processes import LOCALHOST, wait_until
 from resp import Closed, call, fields, section, try_call
 
 NODES = 3
@@ -18,10 +18,20 @@ class Plane:
     # Time limit for the start of a node. Sentinel rewrites its file for each group that it starts with.
     start_limit_s = 20
 
-    def __init__(self, workspace):
+    def __init__(self, workspace, hosts=(LOCALHOST,) * NODES):
         self.workspace = workspace
         self.ports = [workspace.port() for _ in range(NODES)]
+        self.hosts = dict(zip(self.ports, hosts))
         self.processes = [None] * NODES
+
+    def address(self, port):
+        return f"{self.hosts[port].address}:{port}"
+
+    def call(self, port, *words, timeout=2.0):
+        return call(port, *words, timeout=timeout, host=self.hosts[port].address)
+
+    def try_call(self, port, *words):
+        return try_call(port, *words, host=self.hosts[port].address)
 
     def start(self):
         for node in range(NODES):
@@ -35,7 +45,7 @@ class Plane:
     def knows_groups(self, node):
         if not self.processes[node].running():
             raise RuntimeError(f"{self.name} node {node + 1} exited: {self.processes[node].last_line()}")
-        return isinstance(try_call(self.ports[node], "SENTINEL", "MASTERS"), list)
+        return isinstance(self.try_call(self.ports[node], "SENTINEL", "MASTERS"), list)
 
     def alive(self):
         return [port for port, process in zip(self.ports, self.processes) if process and process.running()]
@@ -47,14 +57,14 @@ class Plane:
 
     def fail_over(self, group_name: str) -> bool:
         """Requests a switchover; returns whether it was accepted."""
-        return try_call(self.ports[0], "SENTINEL", "FAILOVER", group_name) == "OK"
+        return self.try_call(self.ports[0], "SENTINEL", "FAILOVER", group_name) == "OK"
 
     def healthy(self, port, group):
         """Whether a node sees the whole group as healthy, and knows the other nodes."""
-        primary = fields(try_call(port, "SENTINEL", "MASTER", group.name))
+        primary = fields(self.try_call(port, "SENTINEL", "MASTER", group.name))
         if primary.get("flags") != "master" or "failover-state" in primary or primary.get("num-other-sentinels") != str(NODES - 1):
             return False
-        listed = [fields(one) for one in try_call(port, "SENTINEL", "REPLICAS", group.name) or []]
+        listed = [fields(one) for one in self.try_call(port, "SENTINEL", "REPLICAS", group.name) or []]
         good = [one for one in listed if one.get("flags") == "slave" and one.get("master-link-status") == "ok"]
         return len(good) == len(group.replicas) == len(listed)
 
@@ -71,24 +81,25 @@ class Sentinel(Plane):
     name = "redis-sentinel"
 
     def start_node(self, node):
+        host = self.hosts[self.ports[node]]
         folder = os.path.join(self.workspace.folder, f"sentinel-{self.ports[node]}")
         os.makedirs(folder, exist_ok=True)
         file = os.path.join(folder, "sentinel.conf")
         # Sentinel saves its state in this file, which a restarted node needs.
         if not os.path.exists(file):
             with open(file, "w", encoding="ascii") as conf:
-                conf.write(f"port {self.ports[node]}\nbind 127.0.0.1\ndir {folder}\n")
-        words = ["redis-server", file, "--sentinel"]
+                conf.write(f"port {self.ports[node]}\nbind {host.address}\ndir {folder}\n")
+        words = [*host.launcher, "redis-server", file, "--sentinel"]
         self.processes[node] = self.workspace.start(f"sentinel-{self.ports[node]}", words)
 
     def monitor(self, group, settings):
         for port in self.ports:
-            expect_ok(call(port, "SENTINEL", "MONITOR", group.name, "127.0.0.1", group.primary.port, QUORUM))
-            expect_ok(call(port, "SENTINEL", "SET", group.name, *settings))
+            expect_ok(self.call(port, "SENTINEL", "MONITOR", group.name, group.primary.host.address, group.primary.port, QUORUM))
+            expect_ok(self.call(port, "SENTINEL", "SET", group.name, *settings))
 
     def remove(self, group):
         for port in self.alive():
-            try_call(port, "SENTINEL", "REMOVE", group.name)
+            self.try_call(port, "SENTINEL", "REMOVE", group.name)
 
     def force_failover(self, group_name: str, _to_port: int) -> bool:
         """Sentinel has no stronger command than the ordinary one, and chooses the replica itself."""
@@ -102,8 +113,9 @@ class Cfgserver(Plane):
     binary = None
 
     def start_node(self, node):
-        peers = ",".join(f"{number + 1}=127.0.0.1:{port}" for number, port in enumerate(self.ports))
-        words = [self.binary, "serve", "--node-id", str(node + 1), "--listen", f"127.0.0.1:{self.ports[node]}",
+        peers = ",".join(f"{number + 1}={self.address(port)}" for number, port in enumerate(self.ports))
+        host = self.hosts[self.ports[node]]
+        words = [*host.launcher, self.binary, "serve", "--node-id", str(node + 1), "--listen", self.address(self.ports[node]),
                  "--data-dir", os.path.join(self.workspace.folder, f"node-{self.ports[node]}"), "--peers", peers, *self.options(node)]
         self.processes[node] = self.workspace.start(f"node-{self.ports[node]}", words)
 
@@ -120,7 +132,7 @@ class Cfgserver(Plane):
         for node, port in enumerate(self.ports):
             process = self.processes[node]
             if process and process.running():
-                info = section(try_call(port, "INFO", "everything"))
+                info = section(self.try_call(port, "INFO", "everything"))
                 if info.get("raft_role") == "leader":
                     return node + 1
         return None
@@ -130,16 +142,16 @@ class Cfgserver(Plane):
 
     def monitor(self, group, settings):
         port = self.ports[0]
-        reply = call(port, "SENTINEL", "MONITOR", group.name, "127.0.0.1", group.primary.port, QUORUM, timeout=10)
+        reply = self.call(port, "SENTINEL", "MONITOR", group.name, group.primary.host.address, group.primary.port, QUORUM, timeout=10)
         expect_ok(reply)
-        expect_ok(call(port, "SENTINEL", "SET", group.name, *settings, timeout=10))
+        expect_ok(self.call(port, "SENTINEL", "SET", group.name, *settings, timeout=10))
 
     def remove(self, group):
-        expect_ok(call(self.alive()[0], "SENTINEL", "REMOVE", group.name, timeout=10))
+        expect_ok(self.call(self.alive()[0], "SENTINEL", "REMOVE", group.name, timeout=10))
 
     def command(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Runs the command-line tool against these nodes. Its error messages are part of `stdout`."""
-        nodes = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        nodes = ",".join(map(self.address, self.ports))
         return subprocess.run([str(self.binary), *words, "--node", nodes], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, text=True, check=False, timeout=60)
 
@@ -153,7 +165,7 @@ class Cfgserver(Plane):
         while time.monotonic() < deadline:
             for port in self.alive():
                 try:
-                    if call(port, "SENTINEL", "SET", group.name, "parallel-syncs", value, timeout=6) == "OK":
+                    if self.call(port, "SENTINEL", "SET", group.name, "parallel-syncs", value, timeout=6) == "OK":
                         return time.monotonic()
                 except Closed:
                     pass

@@ -9,6 +9,8 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 from resp import Closed, call, section, try_call
 
@@ -30,6 +32,17 @@ def wait_until(what, seconds, condition):
         if time.monotonic() > deadline:
             raise TimeoutError(f"not within {seconds} s: {what}")
         time.sleep(0.01)
+
+
+@dataclass(frozen=True)
+class Host:
+    """The address that a server listens on, and the words in front of its command that run it there."""
+
+    address: str
+    launcher: Sequence[str] = ()
+
+
+LOCALHOST = Host("127.0.0.1")
 
 
 class Workspace:
@@ -109,6 +122,7 @@ class Redis:
     """A redis-server without persistence."""
 
     program = "redis-server"
+    host = LOCALHOST
 
     def __init__(self, workspace, follow=None, options=()):
         self.port = workspace.port()

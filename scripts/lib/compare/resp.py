@@ -73,11 +73,11 @@ def encode_reply(reply):
 
 
 class Connection:
-    """A blocking connection to a server, on loopback unless an address is given."""
+    """A blocking connection to a server, on loopback unless an address is given. `source` is the address to connect from."""
 
-    def __init__(self, port, timeout=5.0, host="127.0.0.1"):
+    def __init__(self, port, timeout=5.0, host="127.0.0.1", source=None):
         try:
-            self.socket = socket.create_connection((host, port), timeout)
+            self.socket = socket.create_connection((host, port), timeout, (source, 0) if source else None)
         except OSError as error:
             raise Closed(str(error)) from error
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

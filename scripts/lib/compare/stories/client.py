@@ -1,12 +1,13 @@
 """A Sentinel-aware client that sends ten requests a second, and measures its downtime."""
 
+import contextlib
 import itertools
 import threading
 import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from resp import Closed, Connection, ReplyError, call
+from resp import Closed, Connection, ReplyError
 
 INTERVAL_S = 0.1
 LOOKUP_INTERVAL_S = 1.0
@@ -17,13 +18,16 @@ NO_TIMEOUT_S = 600.0
 GAP_S = 0.5
 
 Command = tuple[object, ...]
+# Connects to the server with a port, with a timeout in seconds.
+Connect = Callable[[int, float], Connection]
 
 
-def look_up(node_ports: Sequence[int], group_name: str) -> int | None:
+def look_up(node_ports: Sequence[int], group_name: str, connect: Connect = Connection) -> int | None:
     """The port of the primary according to the first node that replies."""
     for port in node_ports:
         try:
-            address = call(port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", group_name, timeout=TIMEOUT_S)
+            with contextlib.closing(connect(port, TIMEOUT_S)) as connection:
+                address = connection.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", group_name)
         except Closed:
             continue
         if isinstance(address, list):
@@ -38,9 +42,10 @@ class Client:
     libraries by default: it keeps its connection until that is closed or a write is refused."""
 
     def __init__(self, find_primary: Callable[[], int | None], request: Callable[[int], list[Command]],
-                 acknowledge: Callable[[int, list[Any]], None], sticky: bool = False, interval_s: float = INTERVAL_S) -> None:
+                 acknowledge: Callable[[int, list[Any]], None], sticky: bool = False, interval_s: float = INTERVAL_S,
+                 connect: Connect = Connection) -> None:
         self.find_primary, self.request, self.acknowledge, self.sticky = find_primary, request, acknowledge, sticky
-        self.interval_s = interval_s
+        self.interval_s, self.connect = interval_s, connect
         self.connection: Connection | None = None
         self.port: int | None = None
         self.looked_up_at = 0.0
@@ -89,7 +94,7 @@ class Client:
         if self.port is None:
             raise Closed("no node knows the primary")
         if self.connection is None:
-            self.connection = Connection(self.port, NO_TIMEOUT_S if self.sticky else TIMEOUT_S)
+            self.connection = self.connect(self.port, NO_TIMEOUT_S if self.sticky else TIMEOUT_S)
         return self.connection
 
     def _disconnect(self) -> None:

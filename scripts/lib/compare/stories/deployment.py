@@ -3,6 +3,7 @@
 import threading
 import time
 from collections.abc import Callable, Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,6 +23,7 @@ RECOVERY_S = 40
 # A group has recovered when it has been healthy for this long.
 STABLE_S = 2
 POLL_S = 0.2
+STORY_LOG = "story.log"
 
 
 class NotRecovered(Exception):
@@ -38,6 +40,11 @@ class Members(NamedTuple):
     name: str
     primary: Instance
     replicas: list[Instance]
+
+
+def time_of_day(monotonic_s: float) -> str:
+    """Formats a reading of the monotonic clock for comparison with the logs of the servers."""
+    return datetime.fromtimestamp(time.time() - time.monotonic() + monotonic_s).time().isoformat("milliseconds")
 
 
 class Deployment:
@@ -103,8 +110,8 @@ class Deployment:
 
     def note(self, text: str) -> None:
         """Adds a line to the log of the run."""
-        with Path(self.workspace.folder, "story.log").open("a", encoding="utf-8") as log:
-            print(time.strftime("%H:%M:%S"), text, file=log)
+        with Path(self.workspace.folder, STORY_LOG).open("a", encoding="utf-8") as log:
+            print(time_of_day(time.monotonic()), text, file=log)
 
     # --- waiting ---
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from processes import Redis, Workspace, wait_until
+from processes import LOCALHOST, Host, Redis, Workspace, wait_until
 from resp import ReplyError, call, section, try_call
 
 NO_PERSISTENCE = ('save ""',)
@@ -19,8 +19,9 @@ AOF = ('save ""', "appendonly yes")
 class Instance:
     """Uses the defaults of Redis except for `config`. With `static_config`, a restart discards CONFIG REWRITE, as in a container."""
 
-    def __init__(self, workspace: Workspace, config: Sequence[str], static_config: bool) -> None:
+    def __init__(self, workspace: Workspace, config: Sequence[str], static_config: bool, host: Host = LOCALHOST) -> None:
         self.workspace = workspace
+        self.host = host
         self.port: int = workspace.port()
         self.config = list(config)
         self.static_config = static_config
@@ -31,10 +32,10 @@ class Instance:
         file = self.folder / "redis.conf"
         if self.static_config or not file.exists():
             self.folder.mkdir(exist_ok=True)
-            file.write_text("\n".join([f"port {self.port}", "bind 127.0.0.1", f'dir "{self.folder}"', *self.config, ""]))
-        self.process = self.workspace.start(f"redis-{self.port}", [Redis.program, str(file)])
+            file.write_text("\n".join([f"port {self.port}", f"bind {self.host.address}", f'dir "{self.folder}"', *self.config, ""]))
+        self.process = self.workspace.start(f"redis-{self.port}", [*self.host.launcher, Redis.program, str(file)])
         self.paused = False
-        wait_until(f"redis {self.port} replies", 20, lambda: try_call(self.port, "PING") == "PONG")
+        wait_until(f"redis {self.port} replies", 20, lambda: try_call(self.port, "PING", host=self.host.address) == "PONG")
 
     def kill(self) -> None:
         self._signal(signal.SIGKILL)
@@ -67,7 +68,7 @@ class Instance:
         return self.process.running() and not self.paused
 
     def call(self, *words: object) -> Any:
-        reply = call(self.port, *words, timeout=10)
+        reply = call(self.port, *words, timeout=10, host=self.host.address)
         if isinstance(reply, ReplyError):
             raise RuntimeError(f"redis {self.port}: {words[0]}: {reply}")
         return reply
@@ -83,7 +84,7 @@ class Instance:
 
     def replication(self) -> dict[str, str]:
         """INFO replication; empty if the server does not reply."""
-        return section(try_call(self.port, "INFO", "replication"))
+        return section(try_call(self.port, "INFO", "replication", host=self.host.address))
 
     def is_primary(self) -> bool:
         return self.replication().get("role") == "master"
