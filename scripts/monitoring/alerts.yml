@@ -112,6 +112,15 @@ groups:
           description: *names
           page: *page
           runbook_url: *runbook
+      - alert: RedisConfirmedWritesLessProtected
+        expr: max_over_time(job_kind:cfgserver_problems{kind="confirming-replicas"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: groups with less protection than confirming-replicas asks, whose failover may wait: {{ $value }}"
+          description: *names
+          page: *page
+          runbook_url: *runbook
       # An election that one reading has met is no alert.
       - alert: RedisClusterSlotsUnserved
         expr: >-
@@ -218,7 +227,7 @@ groups:
           runbook_url: *runbook
       - alert: CfgserverProblem
         expr: >-
-          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|leader-stuck|quorum-too-high|protection-differs|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-unrouted|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
+          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|confirming-replicas|node-down|leader-stuck|quorum-too-high|protection-differs|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-unrouted|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
           > 0
         for: 5m
         labels: {severity: warning}

@@ -111,6 +111,9 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         }
         done += 1;
     }
+    if lost.is_empty() {
+        lost = judge.lost_confirmed(&run.fleet, &run.clients);
+    }
     let late_ms = run.clients.pulse.take_ms();
     let Run {
         clients,

@@ -8,6 +8,7 @@ mod backup;
 mod badinput;
 mod chain;
 mod clients;
+mod confirmed_writes;
 mod control;
 mod coordinated_real;
 mod denied;

@@ -5,6 +5,7 @@ mod parents;
 mod planned_work;
 mod proxies;
 mod view;
+mod writers;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use cfgserver_state::sentinel::{RenderedEvent, render_event};
 pub(crate) use parents::Parent;
 pub(crate) use proxies::{Proxy, Step};
 use view::with_view;
+pub(crate) use writers::Waiter;
 
 use crate::core::Core;
 use crate::event::Event;
@@ -42,6 +44,8 @@ pub(crate) struct Clients {
     writes: BTreeMap<u64, Writing>,
     /// What operators asked and heard.
     pub(crate) histories: Histories,
+    /// The instances to which clients with `WAIT` write.
+    write_targets: Vec<crate::redis::Index>,
 }
 
 /// A client that looks addresses up and then listens for switches.

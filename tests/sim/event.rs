@@ -66,6 +66,8 @@ pub(crate) enum Event {
     WriterTurn {
         group: usize,
     },
+    /// A client's `WAIT` looks at the acknowledgements again.
+    Waiting(crate::clients::Waiter),
 
     // Probes.
     ProbeWake {

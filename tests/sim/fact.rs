@@ -8,7 +8,7 @@ use cfgserver_leader::planned_work::Visit;
 use cfgserver_model::{Address, Event, FailoverKind, GroupId, GroupName, NodeId, RunId, Term};
 use cfgserver_state::{Command, CommandOutcome, State};
 
-use crate::redis::{Continued, Index, Overwritten};
+use crate::redis::{Continued, Index, Overwritten, Position};
 
 /// Something that happened.
 #[derive(Debug)]
@@ -140,6 +140,22 @@ pub(crate) enum Fact {
         asked_at: u64,
     },
     Overwritten(Overwritten),
+    /// An instance that clients were told is the primary has accepted a write.
+    WriteAccepted {
+        server: Index,
+    },
+    /// Such an instance has replied `NOREPLICAS`.
+    WriteRefused {
+        server: Index,
+        /// No message, order or commit is late in this world.
+        is_calm: bool,
+    },
+    /// `WAIT` has counted this many replicas for a write.
+    WriteConfirmed {
+        server: Index,
+        write: Position,
+        replicas: u32,
+    },
     /// A keeper, or a replica behind one, goes on in a stream.
     Continued(Continued),
     /// An instance accepted a write of a key through a proxy.

@@ -39,6 +39,11 @@ pub(crate) enum Fault {
     ServerFromServers,
     /// The primary together with a minority of nodes.
     PrimaryWithMinority,
+    /// Instances and nodes are divided at random, and the primary's side has a minority of the nodes.
+    Partition,
+    /// One replica does not reach its primary.
+    LinkCut,
+    AllNodesCrash,
     /// A node that was cut off from a primary is cut off from the other nodes as well.
     NodeFaded {
         node: NodeId,
@@ -179,6 +184,39 @@ pub(crate) const WORKLOAD_KINDS: &[(Fault, &str)] = &[
     (Fault::Restore, "fault: restore"),
 ];
 
+/// The kinds that the simulator of confirmed writes draws.
+pub(crate) const CONFIRMED_WRITES_KINDS: &[(Fault, &str)] = &[
+    (Fault::Partition, "fault: partition"),
+    (Fault::Partition, "fault: partition"),
+    (Fault::Partition, "fault: partition"),
+    (Fault::LinkCut, "fault: one replica cut from its primary"),
+    (Fault::LinkCut, "fault: one replica cut from its primary"),
+    (Fault::PrimaryWithMinority, "fault: primary with a minority"),
+    (Fault::ServerFromNodes, "fault: instance cut from nodes"),
+    (Fault::ServerFromNodes, "fault: instance cut from nodes"),
+    (Fault::ServerFromServers, "fault: instance cut from instances"),
+    (Fault::NodeFromServers, "fault: node cut from instances"),
+    (Fault::PrimaryCrash, "fault: primary crash"),
+    (Fault::PrimaryCrash, "fault: primary crash"),
+    (Fault::ServerCrash, "fault: replica crash"),
+    (Fault::ServerCrash, "fault: replica crash"),
+    (Fault::PrimaryHang, "fault: primary hang"),
+    (Fault::ServerHang, "fault: replica hang"),
+    (Fault::PrimaryFlap, "fault: primary flap"),
+    (Fault::PrimaryEmptied, "fault: primary emptied"),
+    (Fault::AllServersCrash, "fault: all instances crash"),
+    (Fault::HostDown, "fault: host down"),
+    (Fault::PrimaryAndLeader, "fault: primary and leader"),
+    (Fault::LeaderCrash, "fault: leader crash"),
+    (Fault::LeaderPause, "fault: leader pause"),
+    (Fault::IsolateLeader, "fault: leader isolated"),
+    (Fault::AllNodesCrash, "fault: all nodes crash"),
+    (Fault::ClockJump, "fault: clock jump"),
+    (Fault::Restore, "fault: restore"),
+    (Fault::Trap, "fault: trap"),
+    (Fault::Trap, "fault: trap"),
+];
+
 pub(crate) const FALSE_ALARM_KINDS: &[(Fault, &str)] = &[(Fault::PrimaryHang, "fault: primary hang")];
 
 /// What should be reached besides.
@@ -239,6 +277,9 @@ impl Simulation {
             Fault::ServerFromNodes => self.cut_server_from_nodes(primary.unwrap_or(any_server)),
             Fault::ServerFromServers => self.cut_server_from_servers(any_server),
             Fault::PrimaryWithMinority => self.primary_with_minority(primary.unwrap_or(any_server), any_node),
+            Fault::Partition => self.partition(primary.unwrap_or(any_server), any_node),
+            Fault::LinkCut => self.cut_link(primary.unwrap_or(any_server), any_server),
+            Fault::AllNodesCrash => (1..=self.core.net.nodes).for_each(|id| self.crash_node(id)),
             Fault::NodeFaded { node, primary } => self.faded(node, primary),
             Fault::PrimaryFollows { primary } => self.crash_server(primary, true),
             Fault::Heal => self.heal(),
@@ -262,6 +303,8 @@ impl Simulation {
                     false => self.flap(primary.unwrap_or(any_server)),
                 }
             }
+            // A backup from before a move names instances that were retired, which is for the operator to sort out.
+            Fault::Restore if self.core.settings.moves_groups() => {}
             Fault::Restore => self.restore(),
             Fault::AllServersCrash => self.crash_all(group),
             Fault::HostDown => self.host_down(any_server),
@@ -344,11 +387,13 @@ impl Simulation {
                 self.nodes[id as usize - 1].start(&mut self.core);
             }
         }
+        // With `confirming-replicas`, a group may rightly wait for ever for an instance that stays away.
+        let all_return = self.core.settings.confirming > 0;
         for who in 0..self.core.fleet.servers.len() {
             self.core.fleet.servers[who].hung_until = 0;
             if !self.core.fleet.servers[who].host_up {
                 self.host_up(who);
-            } else if !self.core.fleet.servers[who].running && self.core.chance.permille(850) {
+            } else if !self.core.fleet.servers[who].running && (self.core.chance.permille(850) || all_return) {
                 self.start_server(who, true);
             }
         }

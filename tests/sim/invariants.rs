@@ -17,6 +17,7 @@
 //! | 13 observation is local | no file: what a node shows without a majority is asked of real processes |
 //! | 14 a stalled node does not judge | `window` |
 //! | 15 a brake on flapping | `brake` |
+//! | 16 confirmed writes survive | `confirmed`, `one_writer`, `writable` |
 //!
 //! Beside them: what operators were told is done, is done (`acknowledged`); what they turned off is off (`maintenance`); nothing happens to a removed group
 //! (`removed`); every switch is in the history (`history`); what proxies route by is the same everywhere, and moves no key
@@ -30,6 +31,7 @@ mod brake;
 mod cancel;
 mod chain;
 mod chosen;
+mod confirmed;
 mod coordinated;
 mod discarded;
 mod drained;
@@ -51,6 +53,7 @@ mod most_history;
 mod moved;
 mod old_data;
 mod one_candidate;
+mod one_writer;
 mod parallel;
 mod paused;
 mod prefix;
@@ -68,6 +71,7 @@ mod topology;
 mod trusted;
 mod well;
 mod window;
+mod writable;
 
 pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene};
 use scene::{leader, nodes};
@@ -154,6 +158,19 @@ impl Invariants {
                 Box::<kept::Kept>::default(),
                 Box::<paused::Paused>::default(),
                 Box::<started::Started>::default(),
+                Box::<well::Well>::default(),
+            ],
+        }
+    }
+
+    /// The three promises of `confirming-replicas`, and that the group recovers.
+    pub(crate) fn about_confirmed_writes() -> Self {
+        Self {
+            rules: vec![
+                Box::<confirmed::Confirmed>::default(),
+                Box::<one_writer::OneWriter>::default(),
+                Box::<writable::Writable>::default(),
+                Box::<lease::Lease>::default(),
                 Box::<well::Well>::default(),
             ],
         }

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod clients;
+mod confirmed_writes;
 mod core;
 mod event;
 mod expected_failures;
@@ -39,6 +40,7 @@ use runner::{Simulator, command_line, trials};
 const SIMULATORS: &[Simulator] = &[
     groups::SIMULATOR,
     workloads::SIMULATOR,
+    confirmed_writes::SIMULATOR,
     full::SIMULATOR,
     redis_clusters::SIMULATOR,
     joined::SIMULATOR,

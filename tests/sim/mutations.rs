@@ -12,6 +12,7 @@ use crate::runner::{Simulator, first_failure};
 enum Kind {
     Fast,
     Workloads,
+    ConfirmedWrites,
     Full,
     Shards,
     Joined,
@@ -22,6 +23,7 @@ impl Kind {
         match simulator.name {
             "groups" => Self::Fast,
             "workloads" => Self::Workloads,
+            "confirmed_writes" => Self::ConfirmedWrites,
             "full" => Self::Full,
             "redis_clusters" => Self::Shards,
             "joined" => Self::Joined,
@@ -32,7 +34,7 @@ impl Kind {
     /// `--quick` looks for what must be found within this many seeds.
     fn quick_seeds(self) -> u64 {
         match self {
-            Self::Fast | Self::Workloads => 500,
+            Self::Fast | Self::Workloads | Self::ConfirmedWrites => 500,
             Self::Full => 100,
             Self::Shards => 50,
             Self::Joined => 20_000,
@@ -66,7 +68,20 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::ExpiryPassedOn
             | Mutation::CopiedFromEmptySide,
         ) => (simulator == Kind::Joined).then_some(20_000),
-        (Kind::Shards | Kind::Joined | Kind::Workloads, _) => None,
+        (
+            _,
+            Mutation::LoweredWithoutCommit
+            | Mutation::MinimumNeverLowered
+            | Mutation::ConfirmerNotRecorded
+            | Mutation::TrustedTooEarly
+            | Mutation::LonePrimaryReplaced
+            | Mutation::AbsentConfirmerIgnored
+            | Mutation::RestartedConfirmerVouches
+            | Mutation::ReplicasNotDisconnected
+            | Mutation::LeaseNotAwaited
+            | Mutation::LaggingCandidate,
+        ) => (simulator == Kind::ConfirmedWrites).then_some(5_000),
+        (Kind::Shards | Kind::Joined | Kind::Workloads | Kind::ConfirmedWrites, _) => None,
         (
             Kind::Fast,
             Mutation::StageForgotten

@@ -10,6 +10,7 @@ mod keeping;
 mod keys;
 mod ledger;
 mod lineages;
+mod minimum;
 mod names;
 mod process;
 mod replication;
@@ -20,8 +21,9 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::Address;
 pub(crate) use keeping::{Continued, Keeping};
-pub(crate) use ledger::Span;
+pub(crate) use ledger::{Position, Span};
 pub(crate) use lineages::Lineages;
+pub(crate) use minimum::Minimum;
 pub(crate) use server::{Conn, Files, Owner, Replica, Server};
 pub(crate) use workload::{Keys, Workload};
 
@@ -73,6 +75,8 @@ pub(crate) struct Fleet {
     /// What was reached.
     pub(crate) marks: Vec<&'static str>,
     pub(crate) workload: Workload,
+    /// INFO shows the lag of replicas, which only `confirming-replicas` needs. Without it, more replies are the same as the last one.
+    pub(crate) shows_lag: bool,
     /// Keys that requests have deleted, and that were not looked at yet.
     pub(crate) deleted: Vec<usize>,
     /// Writes of single keys, oldest first.

@@ -3,7 +3,7 @@
 use cfgserver_failover::detection::Probing;
 use cfgserver_test_support::chance::Chance;
 
-use crate::faults::{FALSE_ALARM_KINDS, Fault, KINDS, WORKLOAD_KINDS};
+use crate::faults::{CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, Fault, KINDS, WORKLOAD_KINDS};
 use crate::redis::Workload;
 
 /// A split takes about so long when nothing goes wrong.
@@ -58,6 +58,8 @@ pub(crate) struct Settings {
     pub(crate) probing: Probing,
     /// Set in the simulator of workloads.
     pub(crate) workloads: Option<Workloads>,
+    /// `confirming-replicas` at the start, and the argument of the clients' `WAIT`. 0 in the other simulators.
+    pub(crate) confirming: u32,
 }
 
 /// How instances are used and deployed.
@@ -68,7 +70,7 @@ pub(crate) struct Workloads {
     pub(crate) saves: bool,
     /// Instances have host names, and a new process may get another address.
     pub(crate) has_names: bool,
-    pub(crate) accept_loss_after_ms: u64,
+    pub(crate) accept_loss_after_ms: Option<u64>,
 }
 
 impl Settings {
@@ -153,6 +155,7 @@ impl Settings {
             proxies: *chance.pick(&[0, 1, 1, 2]),
             probing: *chance.pick(&[Probing::All, Probing::All, Probing::All, Probing::Few]),
             workloads: None,
+            confirming: 0,
         };
         if settings.splits_group() {
             settings.chaos_ms = settings.chaos_ms.max(SPLIT_MS);
@@ -186,7 +189,7 @@ impl Settings {
             workload: *chance.pick(&[Steady, Growing, Queue, Queue, IdleQueue, Expiring]),
             saves: chance.permille(600),
             has_names: chance.permille(300),
-            accept_loss_after_ms: *chance.pick(&[5_000, 20_000]),
+            accept_loss_after_ms: Some(*chance.pick(&[5_000, 20_000])),
         };
         let groups = if workloads.has_names { 2 } else { 1 };
         Self {
@@ -215,7 +218,54 @@ impl Settings {
             proxies: 0,
             probing: Probing::All,
             workloads: Some(workloads),
+            confirming: 0,
         }
+    }
+
+    /// One group with `confirming-replicas`, in any weather, with partitions of all shapes and with operators.
+    pub(crate) fn draw_for_confirmed_writes(chance: &mut Chance) -> Self {
+        let (weather, mut settings) = (Self::draw(chance), Self::draw_for_workloads(chance));
+        let (replicas, confirming) = *chance.pick(&[(1, 1), (2, 1), (2, 1), (2, 1), (2, 2), (4, 1), (4, 2), (4, 2)]);
+        settings.groups.truncate(1);
+        settings.groups[0].replicas = replicas;
+        let moves = chance.permille(100);
+        let workloads = settings.workloads.map(|workloads| Workloads {
+            workload: *chance.pick(&[Workload::Steady, Workload::Growing, Workload::Growing, Workload::Queue]),
+            has_names: workloads.has_names && !moves,
+            // `never`: the promises have no exception.
+            accept_loss_after_ms: *chance.pick(&[None, None, Some(5_000), Some(20_000)]),
+            ..workloads
+        });
+        Self {
+            delay_ms: weather.delay_ms,
+            spikes_permille: weather.spikes_permille,
+            slow_commit_permille: weather.slow_commit_permille,
+            slow_apply_permille: weather.slow_apply_permille,
+            late_order_permille: weather.late_order_permille,
+            loss_permille: weather.loss_permille,
+            lag_ms: *chance.pick(if moves { &[1, 50, 1, 500] } else { &[1, 5, 50, 500] }),
+            sync_ms: if moves { 1_000 } else { *chance.pick(&[100, 2_000]) },
+            write_every_ms: *chance.pick(&[100, 300]),
+            chaos_ms: chance.within(5_000, 40_000),
+            faults: chance.within(1, 7),
+            fault_kinds: CONFIRMED_WRITES_KINDS,
+            operator_every_ms: *chance.pick(&[0, 0, 6_000, 2_000]),
+            workloads,
+            confirming,
+            ..settings
+        }
+    }
+
+    /// Whether nothing is slow, late or lost but for the faults.
+    pub(crate) fn is_calm(&self) -> bool {
+        let weather = [
+            self.spikes_permille,
+            self.slow_commit_permille,
+            self.slow_apply_permille,
+            self.late_order_permille,
+            self.loss_permille,
+        ];
+        weather == [0; 5]
     }
 }
 

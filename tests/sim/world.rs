@@ -34,6 +34,7 @@ impl Simulation {
         let mut chance = Chance::new(seed);
         let settings = draw(&mut chance);
         let invariants = match settings.workloads {
+            Some(_) if settings.confirming > 0 => Invariants::about_confirmed_writes(),
             Some(_) => Invariants::about_data(),
             None => Invariants::new(),
         };
@@ -128,6 +129,7 @@ impl Simulation {
                 self.core.fleet.replicate(who, generation, now);
             }
             Event::WriterTurn { group } => self.writer_turn(group),
+            Event::Waiting(waiter) => self.wait_for_replicas(waiter),
             Event::Pinged(link) => self.pinged(link),
             Event::InfoAsked(link) => self.info_asked(link),
             Event::TryCommit { term } => self.core.try_commit(term),
@@ -304,6 +306,9 @@ impl Simulation {
         let ms = self.core.settings.write_every_ms;
         let ms = self.core.chance.within(ms / 2, ms + ms / 2);
         self.core.after(ms, Event::WriterTurn { group });
+        if self.core.settings.confirming > 0 {
+            return self.write_and_wait();
+        }
         let now = self.core.now;
         let state = self.core.log.state();
         let committed = state.group_named(&group_name(group).to_string()).map(AsRef::as_ref);

@@ -41,6 +41,8 @@ redis:
   command: redis-server
   replicas: 3 # instances, including the primary
   downAfterMilliseconds: 5000
+  # Writes that WAIT has confirmed on this many replicas survive every automatic failover. 0 turns it off; null leaves it as it is.
+  confirmingReplicas: null
   # Lines of redis.conf. The chart sets ports, directory, passwords and TLS.
   config: |
     appendonly yes

@@ -21,6 +21,7 @@
 //! leader; [`SnapshotOrigin`] tells how stale it may be. [`Document`] adds data that only the leader has.
 //! Transport is in `commands` and `http`, and table output is in the `cli` crate.
 
+mod confirmed_writes;
 mod document;
 mod drains;
 mod findings;
@@ -54,6 +55,7 @@ use std::sync::Arc;
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{Address, ClockReading, Group, Instant, Sighting, Sightings};
 use cfgserver_state::State;
+pub use confirmed_writes::ConfirmedWrites;
 pub use document::{
     ColocatedGroupRow, Finding, FleetStatus, GroupCondition, GroupCounts, GroupHealth, GroupRow, Health, HostRow,
     MemoryUse, NodeRow, PoolRow, RegionRow, SinceApply, SnapshotOrigin, TruncatedRows, ZoneRow,

@@ -7,6 +7,7 @@
 //!
 //! always, first      host_names   resolve host names; move members whose names resolve elsewhere
 //!                    loss_reports report writes that a resync is about to overwrite
+//! in every stage     durability   with confirming-replicas: keep the primary's minimum; fence it before a promotion
 //! no failover open   no_failover  outage? -> select -> commit 1; record members; repair; adopt
 //! stage Promote      promote      fence, offsets, order, proof -> commit 2; or abort
 //! stage Undo         undo         a coordinated failover failed: restore the old primary -> abort
@@ -24,6 +25,7 @@ mod bridges;
 pub mod candidates;
 mod data;
 mod diverged_writes;
+mod durability;
 mod explain;
 mod first_primary;
 mod fleet_lookup;
@@ -60,6 +62,8 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{FailoverStage, Instant};
 pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys, missing_keys_by_history};
 pub use diverged_writes::{DivergedWrites, diverged_writes, effective_fork, is_passed_on, surplus_report};
+pub use durability::fencing::LEASE_MS;
+pub use durability::witnesses::{Unconfirmed, awaited_confirmers};
 pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;
 pub use host_names::{AddressHolder, ResolvedHost};

@@ -119,6 +119,26 @@ listed_enum! {
         ExpiryPassedOn,
         /// A decider that has lost its mark continues to act as the decider.
         CopiedFromEmptySide,
+        /// The primary's `min-replicas-to-write` is lowered, and the log still says that it is in force.
+        LoweredWithoutCommit,
+        /// The primary keeps its `min-replicas-to-write` when its replicas are gone.
+        MinimumNeverLowered,
+        /// A replica is attached to the primary without a record that it can confirm writes.
+        ConfirmerNotRecorded,
+        /// Protection counts as raised, and replicas as replaced, before the others have the writes so far.
+        TrustedTooEarly,
+        /// A primary that writes without a replica is replaced.
+        LonePrimaryReplaced,
+        /// A failover does not wait for an unreachable replica that may have confirmed writes.
+        AbsentConfirmerIgnored,
+        /// A restarted replica counts as having what its former process confirmed.
+        RestartedConfirmerVouches,
+        /// Replicas stay connected to the old primary until its successor is promoted.
+        ReplicasNotDisconnected,
+        /// A successor is promoted before the old primary has begun to refuse writes.
+        LeaseNotAwaited,
+        /// A replica is promoted although another one has later writes that may be confirmed.
+        LaggingCandidate,
     }
 }
 

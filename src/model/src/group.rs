@@ -7,9 +7,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AnnounceMode, DesiredPrimary, DurationMs, Endpoint, Epoch, GroupConfig, GroupId, GroupMembers, GroupName,
-    GroupOverrides, HostName, InstanceFiles, InstanceInfo, Lineage, LostWrites, NamedReplica, Quarantine, ReadOverride,
-    ReplicaLine, RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey,
+    Address, AnnounceMode, DesiredPrimary, Durability, DurabilityCheck, DurationMs, Endpoint, Epoch, GroupConfig,
+    GroupId, GroupMembers, GroupName, GroupOverrides, HostName, InstanceFiles, InstanceInfo, Lineage, LostWrites,
+    NamedReplica, Quarantine, ReadOverride, ReplicaLine, RequestedBy, Revision, Role, RunId, Switch, Timestamp,
+    VoteKey, is_default,
 };
 
 /// The replicated state of one monitored primary and its replicas (a Sentinel "master").
@@ -76,6 +77,9 @@ pub struct Group {
     /// not return that primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unproven: bool,
+    /// Which instances may have confirmed writes, with `confirming-replicas`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durability: Option<Arc<Durability>>,
     /// The revision of the group's last change.
     pub version: Revision,
     /// The revision at which the group was created.
@@ -229,6 +233,9 @@ pub struct Failover {
     /// A second replica to promote, when a coordinated failover splits one group into two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin: Option<SplitCandidate>,
+    /// What must hold for confirmed writes, if the group has `confirming-replicas`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub check: DurabilityCheck,
 }
 
 /// The second replica promoted by a failover that splits a group.

@@ -63,6 +63,9 @@ pub struct GroupConfig {
     /// How long a failover waits for an instance that may have more data than any candidate; `None`: until an operator decides.
     #[serde(skip_serializing_if = "is_default_wait")]
     pub accept_loss_after_ms: Option<u64>,
+    /// A write that `WAIT` has confirmed on this many replicas survives every automatic failover; 0 turns it off.
+    #[serde(skip_serializing_if = "is_default")]
+    pub confirming_replicas: u32,
 }
 
 fn is_default_wait(ms: &Option<u64>) -> bool {
@@ -136,6 +139,7 @@ impl Default for GroupConfig {
             failover_region: FailoverRegion::Auto,
             replicas_listed: ReplicasListed::All,
             accept_loss_after_ms: Some(Self::ACCEPT_LOSS_AFTER_MS),
+            confirming_replicas: 0,
         }
     }
 }
@@ -191,4 +195,6 @@ pub enum Setting {
     AcceptLossAfterMs(Option<u64>),
     /// Removes the override of the named setting, so that it is inherited again.
     Inherit(Arc<str>),
+    /// `confirming-replicas` (cfgserver extension)
+    ConfirmingReplicas(u32),
 }

@@ -44,6 +44,7 @@ mod complaints;
 mod continuity;
 mod desired_primary;
 mod drain;
+mod durability;
 mod endpoint;
 mod event;
 mod group;
@@ -104,6 +105,7 @@ pub use complaints::NodeWarnings;
 pub use continuity::Continuity;
 pub use desired_primary::DesiredPrimary;
 pub use drain::{Drain, DrainStage, DrainedPrimary};
+pub use durability::{AckingReplicas, Durability, DurabilityCheck, MinimumProblem, WriteMinimum};
 pub use endpoint::{AnnounceMode, Endpoint};
 pub use event::{Event, EventKind, InstanceRef};
 pub use group::{

@@ -38,6 +38,16 @@ impl RequiredCommand {
     );
     /// Redis before 6.2 has no FAILOVER, and cfgserver does not need it there.
     pub const FAILOVER: Self = Self::new("FAILOVER", "FAILOVER ABORT", None);
+    pub const CONFIG_SET: Self = Self::new(
+        "CONFIG SET",
+        "CONFIG SET timeout 0",
+        Some("an instance that leaves its group goes on answering reads"),
+    );
+    pub const CONFIG_GET: Self = Self::new(
+        "CONFIG GET",
+        "CONFIG GET timeout",
+        Some("nothing is known of min-replicas-to-write before a drain"),
+    );
 
     /// All required commands except `MULTI`, most important first.
     pub const PROBED: [Self; 12] = [
@@ -53,16 +63,8 @@ impl RequiredCommand {
             "CONFIG REWRITE",
             Some("a restarted instance comes back in its former role"),
         ),
-        Self::new(
-            "CONFIG SET",
-            "CONFIG SET timeout 0",
-            Some("an instance that leaves its group goes on answering reads"),
-        ),
-        Self::new(
-            "CONFIG GET",
-            "CONFIG GET timeout",
-            Some("nothing is known of min-replicas-to-write before a drain"),
-        ),
+        Self::CONFIG_SET,
+        Self::CONFIG_GET,
         Self::new("CLIENT UNPAUSE", "CLIENT UNPAUSE", None),
         Self::new("CLIENT LIST", "CLIENT LIST", None),
         Self::new("CLIENT SETNAME", "CLIENT SETNAME cfgserver", None),

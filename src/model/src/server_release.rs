@@ -85,6 +85,16 @@ impl ServerRelease {
         self.product == Product::Valkey || self.numbers().unwrap_or_default() >= (6, 2)
     }
 
+    /// Whether `min-replicas-to-write` also stops scripts from writing: since Redis 6.2.7.
+    pub fn applies_minimum_to_scripts(&self) -> bool {
+        let patch = self
+            .version()
+            .split('.')
+            .nth(2)
+            .and_then(|patch| patch.parse::<u32>().ok());
+        self.product == Product::Valkey || (self.numbers().unwrap_or_default(), patch) >= ((6, 2), Some(7))
+    }
+
     /// Whether a Redis Cluster node can be elected immediately after its shard's previous election.
     pub fn has_no_election_cooldown(&self) -> bool {
         self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)

@@ -62,8 +62,8 @@ pub enum SettingValueKind {
     Ms { least: u64, set: fn(u64) -> Setting },
     /// Milliseconds, or [`NEVER`].
     MsOrNever(fn(Option<u64>) -> Setting),
-    /// A count, at least 1.
-    Count(fn(u32) -> Setting),
+    /// A count, at least `least`.
+    Count { least: u32, set: fn(u32) -> Setting },
     /// A text; empty for none.
     Text(fn(String) -> Setting),
     /// One of these words.
@@ -134,7 +134,10 @@ const ROW: SettingSpec = SettingSpec {
 
 pub static QUORUM: SettingSpec = SettingSpec {
     name: "quorum",
-    kind: SettingValueKind::Count(Setting::Quorum),
+    kind: SettingValueKind::Count {
+        least: 1,
+        set: Setting::Quorum,
+    },
     value: |config, _| SettingDisplayValue::Number(config.quorum.into()),
     in_sentinel: SentinelRepresentation::Monitor,
     ..ROW
@@ -165,7 +168,10 @@ pub static FAILOVER_TIMEOUT: SettingSpec = SettingSpec {
 
 pub static PARALLEL_SYNCS: SettingSpec = SettingSpec {
     name: "parallel-syncs",
-    kind: SettingValueKind::Count(Setting::ParallelSyncs),
+    kind: SettingValueKind::Count {
+        least: 1,
+        set: Setting::ParallelSyncs,
+    },
     value: |config, _| SettingDisplayValue::Number(config.parallel_syncs.into()),
     in_sentinel: SentinelRepresentation::Number,
     ..ROW
@@ -325,6 +331,18 @@ pub static ACCEPT_LOSS_AFTER: SettingSpec = SettingSpec {
             .accept_loss_after_ms
             .map_or(SettingDisplayValue::Text(NEVER), SettingDisplayValue::Number)
     },
+    in_master: MasterReplyPlacement::Hidden,
+    ..ROW
+};
+
+pub static CONFIRMING_REPLICAS: SettingSpec = SettingSpec {
+    name: "confirming-replicas",
+    level: 9,
+    kind: SettingValueKind::Count {
+        least: 0,
+        set: Setting::ConfirmingReplicas,
+    },
+    value: |config, _| SettingDisplayValue::Number(config.confirming_replicas.into()),
     in_master: MasterReplyPlacement::Hidden,
     ..ROW
 };

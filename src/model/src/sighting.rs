@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant, Lineage,
-    LoadedKeys, RunId, ServerRelease, StreamHistory, WriteRefusal,
+    AckingReplicas, Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant,
+    Lineage, LoadedKeys, RunId, ServerRelease, StreamHistory, WriteMinimum, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -135,6 +135,9 @@ pub struct InstanceInfo {
     pub aof_write_failed: bool,
     /// `min_slaves_good_slaves` is present: writes require a replica in sync.
     pub needs_replicas: bool,
+    /// Read together with INFO, but only by the leader and from a primary with `confirming-replicas`.
+    pub write_minimum: WriteMinimum,
+    pub acking_replicas: AckingReplicas,
     /// A `module:` line lacks the option `handle-atomic-slot-migration`.
     pub module_blocks_atomic_migration: bool,
     /// `master_failover_state`: whether a Redis `FAILOVER` is in progress. `None` before Redis 6.2.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, DurationMs, Group, RunId};
+use crate::{Address, DurationMs, Group, RunId, is_default};
 
 /// What the parent of an instance knows before Redis listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,18 +27,17 @@ pub struct StartReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "role", rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum StartRole {
-    Primary,
-    /// A replica of this process.
-    Replica {
-        primary: Address,
-        run_id: RunId,
+    Primary {
+        /// The `min-replicas-to-write` to start with, because the configuration file may be read-only.
+        #[serde(default, skip_serializing_if = "is_default")]
+        min_replicas: u32,
     },
+    /// A replica of this process.
+    Replica { primary: Address, run_id: RunId },
     /// A replica of nothing, until it is safe to sync.
     Detached,
     /// Not yet: ask again.
-    Wait {
-        reason: String,
-    },
+    Wait { reason: String },
 }
 
 impl StartReport {

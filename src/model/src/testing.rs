@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use crate::{
-    Address, AofState, FullSyncProgress, Group, GroupConfig, GroupId, GroupName, GroupOverrides, InstanceInfo, Instant,
-    Lineage, LinkState, LoadedKeys, Member, MemorySizes, OriginalMonitorArgs, RequestCounts, Role, RunId,
-    ServerRelease, Sighting, Verdict,
+    AckingReplicas, Address, AofState, FullSyncProgress, Group, GroupConfig, GroupId, GroupName, GroupOverrides,
+    InstanceInfo, Instant, Lineage, LinkState, LoadedKeys, Member, MemorySizes, OriginalMonitorArgs, RequestCounts,
+    Role, RunId, ServerRelease, Sighting, Verdict, WriteMinimum,
 };
 
 /// A primary and its replicas.
@@ -75,6 +75,7 @@ pub fn group() -> Group {
         bridges: BTreeSet::new(),
         keeper: None,
         given_up: BTreeMap::new(),
+        durability: None,
         version: 1,
         created: 1,
     }
@@ -128,6 +129,8 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         snapshot_failed: false,
         aof_write_failed: false,
         needs_replicas: false,
+        write_minimum: WriteMinimum::NotRead,
+        acking_replicas: AckingReplicas::default(),
         module_blocks_atomic_migration: false,
         failing_over: Some(false),
         replicas: Vec::new(),

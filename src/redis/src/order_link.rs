@@ -151,6 +151,7 @@ impl<T: Transport> OrderLink<T> {
             match requests.outcome(answers.make_contiguous()) {
                 OrderPipelineOutcome::Done => return Ok(info),
                 OrderPipelineOutcome::Refused(text) => return Err(OrderError::Refused(text)),
+                OrderPipelineOutcome::Unsaved(text) => return Err(OrderError::Unsaved(text)),
                 OrderPipelineOutcome::Retry {
                     pipeline: next,
                     rejected: refused,

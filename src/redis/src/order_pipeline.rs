@@ -14,6 +14,8 @@ pub(super) enum OrderPipelineOutcome {
     Done,
     /// The instance rejected the order, with this error text.
     Refused(String),
+    /// The order was carried out, but `CONFIG REWRITE` failed with this error text.
+    Unsaved(String),
     /// Nothing was executed, because the instance rejects a non-essential part of the transaction.
     Retry {
         /// The order without the rejected parts.
@@ -33,6 +35,8 @@ pub(super) struct OrderPipeline {
     decisive: Option<usize>,
     /// The first request is MULTI, and the last one before INFO is EXEC.
     is_transaction: bool,
+    /// The last request before INFO is `CONFIG REWRITE`, and its failure is part of the outcome.
+    reports_unsaved: bool,
 }
 
 impl OrderPipeline {
@@ -47,6 +51,7 @@ impl OrderPipeline {
             requests: parts,
             decisive: Some(decisive + 1),
             is_transaction: true,
+            reports_unsaved: false,
         }
     }
 
@@ -56,6 +61,14 @@ impl OrderPipeline {
             requests: parts,
             decisive,
             is_transaction: false,
+            reports_unsaved: false,
+        }
+    }
+
+    pub(super) fn reporting_unsaved(self) -> Self {
+        Self {
+            reports_unsaved: true,
+            ..self
         }
     }
 
@@ -68,6 +81,9 @@ impl OrderPipeline {
             return OrderPipelineOutcome::Refused("reply missing".to_owned());
         };
         match answers {
+            [.., RedisReply::Error(text)] if self.reports_unsaved && verdict(answer) == OrderPipelineOutcome::Done => {
+                OrderPipelineOutcome::Unsaved(text.to_string())
+            }
             // MULTI was refused: the requests were executed one by one.
             [RedisReply::Error(_), ..] if self.is_transaction => verdict(answer),
             [.., RedisReply::Array(results)] if self.is_transaction => match results.get(decisive - 1) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Address, HostName, InstanceInfo};
+use cfgserver_model::{Address, HostName, InstanceInfo, WriteMinimum};
 
 use crate::OrderPipeline;
 use crate::link::request;
@@ -43,10 +43,16 @@ impl OrderRequests for Order {
             ]);
             return OrderPipeline::one_by_one(parts, None);
         }
+        if let Self::Require { replicas } = self {
+            let [_, max_lag] = WriteMinimum::settings(*replicas);
+            parts.extend([config_set(max_lag), command(self), request(["CONFIG", "REWRITE"])]);
+            return OrderPipeline::one_by_one(parts, Some(1)).reporting_unsaved();
+        }
         let decisive = parts.len();
         parts.push(command(self));
         let (changes_role, disconnects) = match self {
             Self::Promote => (true, true),
+            Self::Disconnect => (true, false),
             Self::ReplicaOf { disconnect_clients, .. } => (true, *disconnect_clients),
             _ => (false, false),
         };
@@ -71,7 +77,7 @@ fn command(order: &Order) -> Vec<Bytes> {
         }
         Order::Pause { ms } => request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]),
         Order::Unpause => request(["CLIENT", "UNPAUSE"]),
-        Order::Hold | Order::StepDown { .. } => request(["SLAVEOF", InstanceInfo::NO_PRIMARY, "0"]),
+        Order::Hold | Order::Disconnect | Order::StepDown { .. } => request(["SLAVEOF", InstanceInfo::NO_PRIMARY, "0"]),
         Order::Yield { to, host, ms } => request([
             "FAILOVER",
             "TO",
@@ -81,7 +87,12 @@ fn command(order: &Order) -> Vec<Bytes> {
             &ms.to_string(),
         ]),
         Order::TakeBack => request(["SLAVEOF", "NO", "ONE"]),
+        Order::Require { replicas } => config_set(WriteMinimum::settings(*replicas)[0]),
     }
+}
+
+fn config_set((name, value): (&str, u32)) -> Vec<Bytes> {
+    request(["CONFIG", "SET", name, &value.to_string()])
 }
 
 fn told_as(address: Address, host: Option<&HostName>) -> String {

@@ -7,8 +7,8 @@ use cfgserver_model::access::{User, UserName};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::{Pool, PoolName};
 use cfgserver_model::{
-    Address, Drain, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, HostName, InstanceRef, Membership,
-    OriginalMonitorArgs, RedisClusterName, RequestedBy, Revision, Timestamp,
+    Address, Drain, DurabilityCheck, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, HostName,
+    InstanceRef, Membership, OriginalMonitorArgs, RedisClusterName, RequestedBy, Revision, Timestamp,
 };
 
 use super::{joined, redis_clusters};
@@ -17,8 +17,8 @@ use crate::halves::HALVES_LEVEL;
 use crate::inherit::AffectedGroups;
 use crate::{
     AppliedGroup, ApplyOutput, Command, CommandOutcome, DirtyRecords, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Rejection,
-    Rollout, State, bridges, failover, fleet, groups, halves, history, hosts, inherit, invariants, lost_writes, nodes,
-    other_addresses, planned, reads, relocate, restored, rollout, standing, users,
+    Rollout, State, bridges, durability, failover, fleet, groups, halves, history, hosts, inherit, invariants,
+    lost_writes, nodes, other_addresses, planned, reads, relocate, restored, rollout, standing, users,
 };
 
 /// Applies one committed entry to `state`. Never panics: an invalid entry yields a rejection and
@@ -40,6 +40,14 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
     if changed {
         state.header_mut().revision = revision;
     }
+    let result = result.and_then(|outcome| {
+        match entry.command {
+            // A fleet file can join pools or set Redis values without changing a group's record.
+            Command::ApplyFleet { .. } => durability::check(state, state.groups()),
+            _ => durability::check(state, touched.groups.iter().filter_map(|id| state.group(*id))),
+        }
+        .map(|()| outcome)
+    });
     let result = result.and_then(|outcome| match invariants::check(state, &touched) {
         Ok(()) => Ok(outcome),
         Err(reason) => Err(Rejection::Broken(reason.into())),
@@ -111,9 +119,11 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             silent_ms,
             candidate,
             run_id,
+            check,
         } => {
             let opening = failover::FailoverOpening {
                 kind: *kind,
+                check: *check,
                 outage: failover::NewOutage {
                     votes: *votes,
                     silent_ms: *silent_ms,
@@ -133,6 +143,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         } => {
             let opening = failover::FailoverOpening {
                 kind: FailoverKind::Coordinated,
+                check: DurabilityCheck::default(),
                 outage: failover::NewOutage::default(),
                 candidate: *candidate,
                 run_id,
@@ -232,6 +243,9 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         Command::Relocate { groups } => relocate::apply(change, groups)?,
         Command::SetUser { name, rules } => users::set(change, name, rules)?,
         Command::DeleteUsers { names } => return users::delete(change, names),
+        Command::Durability { group, on, record } => {
+            durability::put(change.group_at_version(*group, *on)?, change, record)
+        }
     }
     Ok(CommandOutcome::Done {
         revision: change.revision,
@@ -332,6 +346,7 @@ impl<'a> ApplyContext<'a> {
         self.touched.groups.insert(group.id);
         self.changed = true;
         let before = self.state.group(group.id);
+        durability::follow_setting(before.map(Arc::as_ref), &mut group);
         if let Some(before) = before.filter(|_| self.level() >= HISTORIES_LEVEL) {
             group.carry_over_histories(before);
         }

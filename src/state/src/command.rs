@@ -7,13 +7,15 @@ use std::sync::Arc;
 use cfgserver_model::access::{AclRule, UserName};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
-    Address, ClockReading, ClusterId, DurationMs, Epoch, FailoverAbortReason, FailoverKind, Fork, GroupId, GroupName,
-    HostName, InstanceInfo, Lineage, LostWrites, Member, Node, NodeId, OrderAuthority, ReadOverride, ReconfStep,
-    RedisClusterName, RequestedBy, Revision, RunId, Setting, SplitCandidate, Timestamp, is_default, settings,
+    Address, ClockReading, ClusterId, Durability, DurabilityCheck, DurationMs, Epoch, FailoverAbortReason,
+    FailoverKind, Fork, GroupId, GroupName, HostName, InstanceInfo, Lineage, LostWrites, Member, Node, NodeId,
+    OrderAuthority, ReadOverride, ReconfStep, RedisClusterName, RequestedBy, Revision, RunId, Setting, SplitCandidate,
+    Timestamp, is_default, settings,
 };
 use serde::{Deserialize, Serialize};
 
 use super::redis_clusters::RedisClusterChange;
+use crate::durability::DURABILITY_LEVEL;
 use crate::fleet::REGIONS_LEVEL;
 use crate::relocate::{NAMES_LEVEL, Relocation};
 use crate::splits::SPLITS_LEVEL;
@@ -94,7 +96,8 @@ impl Entry {
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](cfgserver_model::Switch::to_run_id), [`LostWrites::run_id`](cfgserver_model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
 /// | 7 | [`StateHeader::protected`](crate::StateHeader::protected) |
 /// | 8 | [`Member::files`] |
-pub const LEVEL: u32 = 8;
+/// | 9 | `confirming-replicas`, [`Command::Durability`] |
+pub const LEVEL: u32 = 9;
 /// Feature level from which nodes record the files of members, and the leader tells `cfgserver run` in which role to start.
 pub const FILES_LEVEL: u32 = 8;
 /// Feature level from which every node keeps the record that its cluster is protected.
@@ -193,6 +196,9 @@ pub enum Command {
         /// The replica to promote.
         candidate: Address,
         run_id: RunId,
+        /// Differs from its default only for a group with `confirming-replicas`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        check: DurabilityCheck,
     },
     /// Second commit of a failover: the candidate was observed as master, with the committed run
     /// id.
@@ -406,6 +412,13 @@ pub enum Command {
         /// The users to delete. Unknown names are ignored.
         names: Vec<UserName>,
     },
+    /// Replaces the record of what protects a group's confirmed writes.
+    Durability {
+        group: GroupId,
+        /// Group version that this was planned on.
+        on: Revision,
+        record: Box<Durability>,
+    },
 }
 
 impl Command {
@@ -426,6 +439,7 @@ impl Command {
             Self::RedisCluster { change, .. } => change.level(),
             Self::Joined(change) => change.level(),
             Self::Relocate { .. } => NAMES_LEVEL,
+            Self::Durability { .. } => DURABILITY_LEVEL,
             Self::ApplyFleet { change } => change.level(),
             Self::Planned { change } => change.level(),
             Self::Monitor { settings, .. } | Self::Set { settings, .. } | Self::Configure { settings, .. } => {

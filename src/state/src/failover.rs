@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::Split;
 use cfgserver_model::{
-    AbortedFailover, Address, CollectMap, DurationMs, EventKind, Failover, FailoverAbortReason, FailoverKind,
-    FailoverStage, Group, HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch, UnmanagedReason,
+    AbortedFailover, Address, CollectMap, DurabilityCheck, DurationMs, EventKind, Failover, FailoverAbortReason,
+    FailoverKind, FailoverStage, Group, HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch,
+    UnmanagedReason,
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
 use crate::groups::STALE_DATA_LEVEL;
 use crate::halves::HALVES_LEVEL;
 use crate::{
-    EVIDENCE_LEVEL, FORKS_LEVEL, IneligibleReason, ReconfProgress, Regions, Rejection, SwitchProof, bridges, planned,
-    splits,
+    EVIDENCE_LEVEL, FORKS_LEVEL, IneligibleReason, ReconfProgress, Regions, Rejection, SwitchProof, bridges,
+    durability, planned, splits,
 };
 
 /// A group and its open failover.
@@ -81,6 +82,7 @@ pub(super) struct FailoverOpening<'a> {
     pub(super) candidate: Address,
     pub(super) run_id: &'a RunId,
     pub(super) twin: Option<&'a SplitCandidate>,
+    pub(super) check: DurabilityCheck,
 }
 
 pub(super) fn open(
@@ -124,6 +126,7 @@ pub(super) fn open(
         old_run_id: group.primary_member().and_then(|member| member.run_id.clone()),
         opened_at: change.now(),
         twin: opening.twin.cloned(),
+        check: opening.check,
         stage: FailoverStage::Promote,
     });
     change.emit(group.id, EventKind::NewEpoch(group.epoch));
@@ -187,6 +190,9 @@ pub(super) fn complete(
     let from_host = group.hosts.get(&group.primary).cloned();
     switch(change, &mut group, (failover.candidate, from_host), automatic);
     leave_history(change, &mut group, proof, failover.kind);
+    // Redis's own FAILOVER attaches the old primary without an order.
+    let attached = (failover.kind == FailoverKind::Coordinated).then_some(failover.old_primary);
+    durability::restart(&mut group, attached);
     if failover.kind == FailoverKind::Coordinated {
         bridges::update_after_switchover(change, &mut group, failover.old_primary);
     }
@@ -443,6 +449,7 @@ pub(super) fn adopt(
     let from_host = group.hosts.get(&group.primary).cloned();
     switch(change, &mut group, (primary, from_host), false);
     leave_history(change, &mut group, proof, FailoverKind::Operator);
+    durability::assume_nothing(&mut group);
     change.put(group);
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::inherit::INHERITANCE_LEVEL;
 use crate::relocate::release_quarantined;
 use crate::{
     AppliedGroup, CommandOutcome, EVIDENCE_LEVEL, FILES_LEVEL, NewGroup, OwnSettingsChange, Rejection,
-    ReplicatedMember, ResetGroup,
+    ReplicatedMember, ResetGroup, durability,
 };
 
 /// Feature level from which every node stores [`Member::old`].
@@ -123,6 +123,7 @@ fn form_anew(
     group.epoch += 1;
     change.emit(id, EventKind::NewEpoch(group.epoch));
     switch(change, &mut group, (wanted.primary, from_host), false);
+    durability::assume_nothing(&mut group);
     for (address, _) in group.replicas() {
         change.emit(id, EventKind::Replica(replica_of(&group, *address)));
     }
@@ -206,6 +207,7 @@ pub(super) fn create(
         bridges: BTreeSet::new(),
         keeper: None,
         given_up: BTreeMap::new(),
+        durability: None,
         version: change.revision,
         created: change.revision,
     };
@@ -273,6 +275,7 @@ pub(super) fn remove(change: &mut ApplyContext<'_>, name: &GroupName) -> Result<
         // The primary may hold writes back, or have stepped down: without the group no node would undo that.
         return Err(Rejection::InProgress);
     }
+    group.map(Arc::as_ref).map_or(Ok(()), durability::check_removal)?;
     if let Some(group) = change.take(id) {
         change.emit(id, EventKind::Unmonitor(primary_of(&group)));
     }

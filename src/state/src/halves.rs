@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, Split, SplitStage};
-use cfgserver_model::{Address, CollectMap, FailoverKind, Group, GroupName, Lineage, Member, Membership};
+use cfgserver_model::{
+    Address, CollectMap, DurabilityCheck, FailoverKind, Group, GroupName, Lineage, Member, Membership,
+};
 
 use crate::apply::ApplyContext;
 use crate::{Rejection, State, failover};
@@ -137,6 +139,7 @@ pub(super) fn take_back(
     change.put(group.clone());
     forget(change, &group);
     let opening = failover::FailoverOpening {
+        check: DurabilityCheck::default(),
         kind: FailoverKind::Operator,
         outage: failover::NewOutage::default(),
         candidate: address,

@@ -138,8 +138,8 @@ impl KeeperAssignment {
             if is_joined(group) && !sources.is_empty() {
                 sources.insert(0, group.primary);
             }
-            // The primary would count a keeper as a replica.
-            sources.push(group.primary);
+            // The primary would count a keeper as a replica: it comes last, or not at all if that would confirm writes.
+            sources.extend((!group.manages_minimum()).then_some(group.primary));
             let kept = KeeperGroupConfig {
                 sources,
                 instances: group.addresses().copied().collect(),
@@ -180,11 +180,12 @@ impl KeeperAssignment {
     }
 }
 
-/// Whether a group has replicas outside its primary's region, which can be fed through a keeper.
+/// Whether a group has replicas outside its primary's region, which can be fed through a keeper. With `confirming-replicas` they
+/// replicate from the primary, so that they can confirm writes.
 fn may_have_keeper(group: &Group, regions: Regions<'_>) -> bool {
     let home = regions.of_ip(group.primary.ip);
     let is_abroad = |(address, _): (&Address, _)| regions.of_ip(address.ip) != home;
-    !home.is_empty() && group.replicas().any(is_abroad)
+    !home.is_empty() && group.replicas().any(is_abroad) && !group.manages_minimum()
 }
 
 fn login(config: &GroupConfig) -> GroupConfig {

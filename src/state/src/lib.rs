@@ -26,6 +26,7 @@ mod bridges;
 mod cluster_orders;
 mod command;
 mod diff;
+mod durability;
 mod failover;
 mod fleet;
 mod groups;

@@ -6,6 +6,7 @@ use cfgserver_model::{Address, EventKind, Failover, FailoverStage, Group, GroupI
 
 use crate::Rejection;
 use crate::apply::{ApplyContext, replica_of};
+use crate::durability;
 use crate::failover::switch;
 
 /// Records the process at `address` and `others` as the single member at `address`. Its previous
@@ -45,6 +46,9 @@ pub(super) fn merge_addresses(
             abort.replicas.remove(other);
         }
     }
+    durability::readdress(&mut group, |known| {
+        Some(if others.contains(&known) { address } else { known })
+    });
     keep_leaving(change, group.id, address, others);
     if moves {
         group.epoch += 1;

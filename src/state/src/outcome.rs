@@ -79,6 +79,9 @@ pub enum Rejection {
     /// A rule of the state would have been broken; the change was undone.
     #[error("broken invariant: {0}")]
     Broken(Arc<str>),
+    /// A setting cannot work together with another one, or with this request; the text is for the client.
+    #[error("{0}")]
+    Conflict(Arc<str>),
 }
 
 /// The keys of the records that were changed and must be persisted.

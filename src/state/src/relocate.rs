@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::{ApplyContext, replica_of};
 use crate::failover::switch;
-use crate::{Rejection, State};
+use crate::{Rejection, State, durability};
 
 /// Feature level from which an address can pass from one member to another.
 pub const NAMES_LEVEL: u32 = 6;
@@ -139,6 +139,7 @@ fn move_members(change: &mut ApplyContext<'_>, mut group: Group, places: &Addres
     group.members = group.members.iter().filter_map(moved).collect();
     places.rekey(&mut group.hosts);
     places.rekey(&mut group.given_up);
+    durability::readdress(&mut group, |address| places.of(address));
     group.bridges = places.of_all(&group.bridges);
     let stays = |address: &Address| !places.0.contains_key(address);
     group.other_addresses.retain(|other, its| stays(other) && stays(its));

@@ -11,7 +11,7 @@ use cfgserver_model::{
 use serde::{Deserialize, Serialize};
 
 use crate::apply::ApplyContext;
-use crate::{ChangedValue, HistoryEvent, HistoryRecord, LEVEL, ObjectKind, OperatorChange, State};
+use crate::{ChangedValue, HistoryEvent, HistoryRecord, LEVEL, ObjectKind, OperatorChange, State, durability};
 
 /// Converts a time to a revision. No cluster makes a change every microsecond, so the result
 /// exceeds all revisions that the former cluster made after the backup, and those of an earlier
@@ -109,6 +109,7 @@ impl State {
         for group in self.groups().cloned().collect::<Vec<_>>() {
             let mut group = Arc::unwrap_or_clone(group);
             forget_since_when(&mut group);
+            durability::assume_nothing(&mut group);
             self.put(Group {
                 failover: None,
                 outage: None,

@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 
 use anyhow::Context;
 use cfgserver_io::clock::Clock;
-use cfgserver_model::{DurationMs, Instant};
+use cfgserver_model::{DurationMs, Instant, WriteMinimum};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -46,8 +46,14 @@ impl RedisProcess {
                     primary.port.to_string(),
                 ]);
             }
-            Role::Primary => {
+            Role::Primary { min_replicas } => {
                 info!(target: LOG, "starting Redis as the primary");
+                for (name, value) in WriteMinimum::settings(*min_replicas)
+                    .into_iter()
+                    .filter(|_| *min_replicas > 0)
+                {
+                    words.extend([format!("--{name}"), value.to_string()]);
+                }
                 // A later `replicaof no one` does not undo the file's: Redis would replicate from localhost.
                 if let Some(file) = redis.file.filter(|_| redis.get("replicaof").is_some()) {
                     words.remove(file);

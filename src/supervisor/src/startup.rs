@@ -23,7 +23,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) enum Role {
-    Primary,
+    /// With this `min-replicas-to-write`, unless it is 0.
+    Primary {
+        min_replicas: u32,
+    },
     ReplicaOf(Address),
     /// A replica of nothing, until it is safe to sync. The address of a primary that is down may be
     /// reused, and its name stale.
@@ -94,7 +97,7 @@ impl Startup<'_> {
         Ok(Some(match self.nodes.start_role(&report).await? {
             None => return Ok(None),
             Some(StartRole::Wait { reason }) => bail!(reason),
-            Some(StartRole::Primary) => Role::Primary,
+            Some(StartRole::Primary { min_replicas }) => Role::Primary { min_replicas },
             Some(StartRole::Detached) => Role::Detached,
             Some(StartRole::Replica { primary, run_id }) => {
                 // After a restore of the nodes, the primary may be on record as a replica.

@@ -78,6 +78,26 @@ impl Judge {
         lost
     }
 
+    /// Checks the confirmed writes of the whole run in groups that protect them, except those whose loss a round has excused.
+    pub(crate) fn lost_confirmed(&self, fleet: &Fleet, clients: &Clients) -> Vec<String> {
+        let protected = (0..fleet.groups.len()).filter(|place| fleet.protects_writes(*place));
+        let violation = |place: usize| {
+            let group = &fleet.groups[place];
+            let mut writes = clients.books[place].as_ref()?.read().since(0).to_vec();
+            writes.retain(|write| write.outcome == Outcome::Confirmed);
+            if writes.is_empty() {
+                return Some(format!("{}: no write was ever confirmed", group.name));
+            }
+            let Some(missing) = missing(fleet, group, &writes) else {
+                return Some(format!("{}: its primary cannot be read", group.name));
+            };
+            let gone = self.gone.get(&group.name);
+            let is_new = |write: &&Write| gone.is_none_or(|gone| !gone.contains(&write.number));
+            complain(&group.name, &Vec::from_iter(missing.iter().filter(is_new)))
+        };
+        protected.filter_map(violation).collect()
+    }
+
     /// Both regions become equal while clients wait. No increment counts twice, and none is lost without an excuse.
     fn in_joined_pools(&mut self, run: &Run, excuses: &Excuses) -> Option<String> {
         let ledgers = run.clients.ledgers.iter();
@@ -181,9 +201,12 @@ impl Judge {
             };
             let gone = self.gone.entry(group.name.clone()).or_default();
             let new = missing.into_iter().filter(|write| gone.insert(write.number));
+            // A takeover waives the protection.
+            let is_protected = fleet.protects_writes(place) && excuses.region_lost_at.is_none();
+            let must_survive = |write: &Write| is_protected && write.outcome == Outcome::Confirmed;
             let (cut_off, others): (Vec<Write>, Vec<Write>) = new
                 .filter(|write| !excuses.forgives(place, write))
-                .partition(|write| excuses.was_cut_off(write));
+                .partition(|write| excuses.was_cut_off(write) && !must_survive(write));
             let is_wrong = |write: &&Write| match kind {
                 Kind::Planned => true,
                 // Every write of an earlier round had been seen on the primary.

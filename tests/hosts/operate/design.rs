@@ -29,6 +29,9 @@ pub(crate) const SPLIT_POOL: &str = "sigma";
 pub(crate) const ACCEPT_LOSS: &str = "accept-loss-after-milliseconds";
 pub(crate) const ACCEPT_LOSS_MS: u64 = 10_000;
 
+/// The group setting that protects the writes that `WAIT` has confirmed.
+pub(crate) const CONFIRMING_REPLICAS: &str = "confirming-replicas";
+
 /// What a group is made of.
 pub(crate) struct Design {
     pub(crate) name: &'static str,
@@ -41,6 +44,8 @@ pub(crate) struct Design {
     pub(crate) has_names: bool,
     /// A failover waits only [`ACCEPT_LOSS_MS`] for instances with more data.
     pub(crate) has_short_wait: bool,
+    /// It has [`CONFIRMING_REPLICAS`] 1. Not with a short wait: a replica that is given up is exempt from the promises.
+    pub(crate) protects_writes: bool,
 }
 
 const fn design(name: &'static str, release: Release, size: usize) -> Design {
@@ -53,6 +58,7 @@ const fn design(name: &'static str, release: Release, size: usize) -> Design {
         has_log: false,
         has_names: false,
         has_short_wait: false,
+        protects_writes: false,
     }
 }
 
@@ -65,6 +71,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
     },
     Design {
         has_names: true,
+        protects_writes: true,
         ..design("orders-3", Release::Redis8, 2)
     },
     Design {
@@ -77,6 +84,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
     },
     Design {
         is_secret: true,
+        protects_writes: true,
         ..design("sessions-2", Release::Redis6, 3)
     },
     Design {
@@ -95,6 +103,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
     Design {
         has_log: true,
         has_names: true,
+        protects_writes: true,
         ..design("stock", Release::Redis8, 3)
     },
     Design {
@@ -106,7 +115,10 @@ pub(crate) const DESIGNS: [Design; 14] = [
         has_short_wait: true,
         ..design("search", Release::Redis6, 3)
     },
-    design("sigma-s1", Release::Redis7, 3),
+    Design {
+        protects_writes: true,
+        ..design("sigma-s1", Release::Redis7, 3)
+    },
     design("sigma-s2", Release::Redis8, 2),
 ];
 

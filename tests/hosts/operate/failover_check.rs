@@ -28,7 +28,12 @@ pub(crate) fn kill_a_primary(run: &mut Run) {
     let successor = || run.fleet.primary(group).filter(|member| *member != primary);
     if within(REPLACED, successor).is_none() {
         let status = run.fleet.command(&["status", &name]).said();
-        run.violate(format!("{name} has not failed over after {REPLACED:?}: {status}"));
+        // Only a replica in the other region, which is not eligible, may have the last confirmed writes.
+        if run.fleet.protects_writes(group) && status.contains("lacks writes that") {
+            run.say(format!("the failover of {name} waits: {status}"));
+        } else {
+            run.violate(format!("{name} has not failed over after {REPLACED:?}: {status}"));
+        }
     }
     run.fleet.start(&[address]);
 }

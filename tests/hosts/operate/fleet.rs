@@ -11,7 +11,9 @@ use cfgserver_test_support::certificates::{Authority, write_key};
 use cfgserver_test_support::checkers::writes::ip;
 use cfgserver_test_support::client::Value;
 
-use super::design::{self, ACCEPT_LOSS, ACCEPT_LOSS_MS, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, ZONES};
+use super::design::{
+    self, ACCEPT_LOSS, ACCEPT_LOSS_MS, CONFIRMING_REPLICAS, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, ZONES,
+};
 use super::fleet_file::{FleetFile, PoolSection, quoted};
 use super::joined::Joined;
 use super::operator::{self, Done, PASSWORD, USER};
@@ -234,6 +236,10 @@ impl Fleet {
             let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
             settings.insert(ACCEPT_LOSS.to_owned(), ACCEPT_LOSS_MS.to_string());
         }
+        for design in DESIGNS.iter().filter(|design| design.protects_writes) {
+            let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
+            settings.insert(CONFIRMING_REPLICAS.to_owned(), "1".to_owned());
+        }
         self.write_shards();
         self.file.joined = self.joined.sections();
     }
@@ -313,6 +319,12 @@ impl Fleet {
             Some((reply.field("config-epoch")?.parse::<u64>().ok()?, address))
         };
         self.nodes.iter().filter_map(known).max().map(|(_, address)| address)
+    }
+
+    /// Whether the fleet file gives a group [`CONFIRMING_REPLICAS`].
+    pub(crate) fn protects_writes(&self, group: usize) -> bool {
+        let written = self.file.groups.get(&self.groups[group].name);
+        written.is_some_and(|written| written.section.settings.contains_key(CONFIRMING_REPLICAS))
     }
 
     /// The member that is published as the primary of a group.

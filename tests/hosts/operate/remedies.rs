@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::clients::look;
-use super::fleet::Fleet;
+use super::fleet::{Fleet, Group};
 use super::joined;
 use super::run::Run;
+use super::server::Server;
 use crate::moment::{last, ms};
 
 /// Instances write a snapshot every five minutes, and a round ends within some more.
@@ -20,6 +21,7 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
     look_after(&mut run.fleet, complaint);
     for group in run.books.forgiven.keys() {
         take_only_keys(&run.fleet, *group, complaint);
+        end_futile_wait(&run.fleet, *group, complaint);
     }
     if run.restored_at.is_some_and(|at| ms() < at + SNAPSHOT_MS_MAX) {
         take_back_forgotten(&mut run.fleet, complaint);
@@ -55,6 +57,19 @@ fn second_primaries(fleet: &Fleet, complaint: &str) -> Vec<(SocketAddr, SocketAd
     }
     found.retain(|(second, primary)| second != primary);
     found
+}
+
+/// All instances of a group that protects its writes are back, but some have restarted and cannot show what they confirmed. Only a
+/// person ends that wait.
+fn end_futile_wait(fleet: &Fleet, group: usize, complaint: &str) {
+    let Group { name, members, .. } = &fleet.groups[group];
+    if !fleet.protects_writes(group) || !complaint.contains(name) || !members.iter().all(Server::replies) {
+        return;
+    }
+    let status = fleet.command(&["status", name]).said();
+    if status.contains("has restarted") && status.contains("--allow-old-data") {
+        fleet.command(&["failover", name, "--allow-old-data", "--yes"]);
+    }
 }
 
 /// A group has lost all its data, and clients have written to its former primary since: the status leaves that to a person.

@@ -230,6 +230,10 @@ impl Run {
             self.books.cut_off.entry(*ip).or_insert_with(ms);
         }
         for (group, one) in self.fleet.groups.iter().enumerate() {
+            // A cut alone excuses no loss of a protected write.
+            if self.fleet.protects_writes(group) && self.books.region_lost_at.is_none() {
+                continue;
+            }
             let there = one.members.iter().filter(|member| side.contains(&member.ip()));
             there.for_each(|member| self.books.take_away(group, member.address));
         }

@@ -267,6 +267,7 @@ impl ConstructedFleet {
                 silent_ms: None,
                 candidate,
                 run_id: run_id(candidate),
+                check: Default::default(),
             },
         );
     }

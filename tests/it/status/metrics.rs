@@ -6,7 +6,7 @@ use std::path::Path;
 
 use cfgserver_api::view::{LeaderView, LocalKnowledge, SwitchCounts};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{ClockReading, Instant, RedisClusterConfig, RedisClusterName};
+use cfgserver_model::{ClockReading, Instant, RedisClusterConfig, RedisClusterName, Setting};
 use cfgserver_state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange, State};
 use cfgserver_test_support::now;
 
@@ -118,8 +118,13 @@ fn in_a_very_large_fleet_the_replicas_with_the_highest_lag_have_series() {
 
 #[test]
 fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
-    let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 2), ("twin".to_owned(), 2)]);
+    let mut fleet = ConstructedFleet::new(&[
+        ("orders".to_owned(), 2),
+        ("twin".to_owned(), 2),
+        ("ledger".to_owned(), 2),
+    ]);
     fleet.in_regions();
+    fleet.set("ledger-server001", Setting::ConfirmingReplicas(1));
     fleet.node.leader = Some(fleet.node.id);
     let pool = |name| PoolName::new(name).unwrap();
     let joined = AppliedJoined {

@@ -18,10 +18,10 @@ use cfgserver_model::resp::{Reply, Request, encode};
 use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig};
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{
-    Address, AofState, ClockReading, Event, EventKind, FailoverAbortReason, FailoverKind, FullSyncProgress, GroupId,
-    GroupName, HostName, InstanceInfo, InstanceRef, Instant, Lineage, LinkState, LoadedKeys, Member, MemorySizes, MyId,
-    Node, NodeId, NodeRole, ReconfStep, RequestCounts, RequestedBy, Role, RunId, ServerRelease, Setting, Sighting,
-    Sightings, Timestamp, Verdict,
+    AckingReplicas, Address, AofState, ClockReading, Event, EventKind, FailoverAbortReason, FailoverKind,
+    FullSyncProgress, GroupId, GroupName, HostName, InstanceInfo, InstanceRef, Instant, Lineage, LinkState, LoadedKeys,
+    Member, MemorySizes, MyId, Node, NodeId, NodeRole, ReconfStep, RequestCounts, RequestedBy, Role, RunId,
+    ServerRelease, Setting, Sighting, Sightings, Timestamp, Verdict, WriteMinimum,
 };
 use cfgserver_state::foreign_sentinels::ForeignSentinels;
 use cfgserver_state::keepers::KeeperRequest;
@@ -538,6 +538,7 @@ impl TranscriptNode {
             silent_ms: None,
             candidate: address.parse().unwrap(),
             run_id: run_id(address),
+            check: Default::default(),
         });
     }
 
@@ -779,6 +780,8 @@ impl TranscriptNode {
             snapshot_failed: false,
             aof_write_failed: false,
             needs_replicas: false,
+            write_minimum: WriteMinimum::NotRead,
+            acking_replicas: AckingReplicas::default(),
             module_blocks_atomic_migration: false,
             failing_over: Some(false),
             replicas: Vec::new(),

@@ -184,6 +184,9 @@ impl Simulation {
         if let Some(request) = self.draw_planned_work() {
             return request;
         }
+        if self.core.settings.confirming > 0 {
+            return self.draw_careful_request();
+        }
         // Taken from the time: the stories of worlds without a pool stay as they are.
         let dice = self.core.now.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
         if self.core.log.state().pool(POOL).is_some() && dice.is_multiple_of(4) {

@@ -1,11 +1,11 @@
 //! `cfgserver run`: the parent of an instance asks the leader for its role, and starts it only then.
 
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
-use cfgserver_model::{StartReport, StartRole};
+use cfgserver_model::{StartReport, StartRole, WriteMinimum};
 
 use crate::event::Event;
 use crate::fact::Fact;
-use crate::redis::{Index, STEPPED_DOWN};
+use crate::redis::{Index, Minimum, STEPPED_DOWN};
 use crate::world::{Simulation, group_name};
 
 const RETRY_MS: u64 = 200;
@@ -74,9 +74,10 @@ impl Simulation {
         if self.core.fleet.servers[who].asks_since != Some(parent.since) {
             return;
         }
-        let (follows, mark) = match serde_json::from_str(&lines.concat()).unwrap() {
+        let role = serde_json::from_str(&lines.concat()).unwrap();
+        let (follows, mark) = match role {
             StartRole::Wait { .. } => return self.core.coverage.mark("run: waits"),
-            StartRole::Primary => (None, "run: starts a primary"),
+            StartRole::Primary { .. } => (None, "run: starts a primary"),
             StartRole::Replica { primary, .. } => (Some(primary), "run: starts a replica"),
             StartRole::Detached => (Some(STEPPED_DOWN), "run: starts detached"),
         };
@@ -86,6 +87,13 @@ impl Simulation {
             .tell(&name, || format!("{mark}, with files: {}", parent.has_files));
         self.core.fleet.servers[who].saved_follows = follows;
         self.core.fleet.start(who, parent.has_files, parent.load_ms, now);
+        if let StartRole::Primary {
+            min_replicas: replicas @ 1..,
+        } = role
+        {
+            let [_, (_, max_lag_s)] = WriteMinimum::settings(replicas);
+            self.core.fleet.servers[who].minimum = Minimum { replicas, max_lag_s };
+        }
         if follows.is_none() {
             self.core.fact(Fact::StartedAsPrimary {
                 server: who,

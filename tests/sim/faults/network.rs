@@ -123,6 +123,49 @@ impl Simulation {
         self.heal_later();
     }
 
+    pub(super) fn partition(&mut self, primary: Index, node: NodeId) {
+        let all = 0..self.core.fleet.servers.len();
+        let near = Vec::from_iter(
+            all.clone()
+                .filter(|who| *who == primary || self.core.chance.permille(300)),
+        );
+        let node = Some(node).filter(|_| self.core.chance.permille(500));
+        let names = Vec::from_iter(near.iter().map(|who| self.name(*who))).join(", ");
+        self.says(format!("{names} and node {node:?} are cut off from the rest"));
+        for id in 1..=self.core.net.nodes {
+            let is_near = Some(id) == node;
+            for who in all.clone().filter(|who| near.contains(who) != is_near) {
+                self.core.net.cut_to.insert((id, who));
+                self.core.net.cut_from.insert((id, who));
+            }
+            if let Some(node) = node.filter(|_| !is_near) {
+                self.core.net.cut.extend([(id, node), (node, id)]);
+            }
+        }
+        for far in all.filter(|who| !near.contains(who)) {
+            // Some links between the two sides survive.
+            let cut = near.iter().filter(|_| self.core.chance.permille(850));
+            self.core
+                .fleet
+                .cut
+                .extend(cut.map(|who| (far.min(*who), far.max(*who))));
+        }
+        self.core.topology_changed();
+        self.streams();
+        let ms = self.core.chance.within(3_000, 25_000);
+        self.core.after(ms, Event::Fault(Fault::Heal));
+    }
+
+    pub(super) fn cut_link(&mut self, primary: Index, replica: Index) {
+        self.says(format!("{} does not reach {}", self.name(replica), self.name(primary)));
+        self.core
+            .fleet
+            .cut
+            .extend((primary != replica).then_some((primary.min(replica), primary.max(replica))));
+        self.streams();
+        self.heal_later();
+    }
+
     /// A host goes bit by bit, and then what stands beside it: whoever voted last is not there when votes are counted.
     pub(super) fn fade(&mut self, id: NodeId, group: usize, primary: Index) {
         self.core.coverage.mark("fault: node fades");

@@ -41,6 +41,21 @@ pub(crate) enum Deed {
     Removed,
 }
 
+impl Deed {
+    /// Whether the simulator of confirmed writes has it: no unrelated servers, no changes of the nodes, and the group stays managed.
+    fn is_within_promises(self) -> bool {
+        !matches!(
+            self,
+            Self::LeaderRemoved
+                | Self::NodeAdded
+                | Self::CandidateReplaced
+                | Self::SlowDisks
+                | Self::Observe
+                | Self::Removed
+        )
+    }
+}
+
 const MOMENTS: &[(Moment, &str)] = &[
     (Moment::Opened, "moment: right after commit 1"),
     (Moment::PromoteSent, "moment: right after the order to promote"),
@@ -100,11 +115,13 @@ pub(crate) struct Trap {
 impl Simulation {
     /// A primary goes, and something waits for its failover.
     pub(super) fn set_trap(&mut self, group: usize, primary: Index) {
+        let is_possible = |(deed, _): &&(Deed, &str)| self.core.settings.confirming == 0 || deed.is_within_promises();
+        let deeds = Vec::from_iter(DEEDS.iter().filter(is_possible).copied());
         let trap = Trap {
             group,
             primary,
             moment: *self.core.chance.pick(MOMENTS),
-            deed: *self.core.chance.pick(DEEDS),
+            deed: *self.core.chance.pick(&deeds),
         };
         self.says(format!("{} waits for {}", trap.deed.1, trap.moment.1));
         match trap.deed.0 {

@@ -103,10 +103,19 @@ impl Fleet {
                 }
                 let server = &mut self.servers[who];
                 server.saved_follows = server.follows;
+                server.saved_minimum = server.minimum;
                 RedisReply::OK
             }
             ["CONFIG", "GET", name] => self.setting(who, name),
             ["CONFIG", "SET", "cfgserver-trial", _] => RedisReply::error("ERR Unknown option or number of arguments"),
+            ["CONFIG", "SET", "min-slaves-to-write", value] => {
+                self.servers[who].minimum.replicas = value.parse().unwrap();
+                RedisReply::OK
+            }
+            ["CONFIG", "SET", "min-slaves-max-lag", value] => {
+                self.servers[who].minimum.max_lag_s = value.parse().unwrap();
+                RedisReply::OK
+            }
             ["CONFIG", "SET", name, value] => {
                 let settings = &mut self.servers[who].settings;
                 settings.insert((*name).to_owned(), (*value).to_owned());
@@ -189,8 +198,9 @@ impl Fleet {
             "save" => "",
             "appendonly" => appends,
             "dir" => &server.files.dir,
-            "min-slaves-to-write" | "maxmemory" | "timeout" => "0",
-            "min-slaves-max-lag" => "10",
+            "maxmemory" | "timeout" => "0",
+            "min-slaves-to-write" => &server.minimum.replicas.to_string(),
+            "min-slaves-max-lag" => &server.minimum.max_lag_s.to_string(),
             "repl-backlog-size" => "1073741824",
             "repl-backlog-ttl" => "3600",
             "slave-serve-stale-data" => "yes",

@@ -38,7 +38,7 @@ impl Fleet {
             self.parsed.resize_with(self.servers.len(), || None);
         }
         let info = match self.parsed[who].take() {
-            Some(known) if known.shape == shape && self.servers[who].host.is_none() => {
+            Some(known) if known.shape == shape && self.servers[who].host.is_none() && !self.shows_lag => {
                 self.renumbered(who, known.info, now)
             }
             _ => Arc::new(self.read(who, now)),

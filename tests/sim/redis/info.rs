@@ -35,6 +35,9 @@ impl Fleet {
             None => text.push_str("role:master\r\n"),
             Some(_) => self.replica_lines(who, now, &mut text),
         }
+        if server.minimum.is_set() {
+            _ = write!(text, "min_slaves_good_slaves:{}\r\n", self.good_replicas(who, now));
+        }
         self.lines_of_replicas(who, now, &mut text);
         let second = server.second_lineage.map_or_else(|| "0".repeat(40), id);
         let offset = self.offset(who, now);
@@ -117,9 +120,10 @@ impl Fleet {
                 self.servers[other].address.port,
                 self.offset(other, now),
             );
+            let lag_s = self.silent_s(other, now).filter(|_| self.shows_lag).unwrap_or_default();
             _ = write!(
                 text,
-                "slave{count}:ip={ip},port={port},state={state},offset={offset},lag=0\r\n"
+                "slave{count}:ip={ip},port={port},state={state},offset={offset},lag={lag_s}\r\n"
             );
         }
     }

@@ -7,7 +7,7 @@ use cfgserver_model::{Fork, LossCount};
 use super::{Fleet, Index, Keys, Replica};
 
 /// A replication stream, and an offset in it.
-pub(super) type Position = (u32, u64);
+pub(crate) type Position = (u32, u64);
 
 /// The keys of a stream from an offset on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,7 +54,7 @@ impl Fleet {
     }
 
     /// The end of the data that an instance has in memory or, if it is stopped, on its disk.
-    fn position(&self, who: Index) -> Position {
+    pub(crate) fn position(&self, who: Index) -> Position {
         match self.servers[who].replica {
             Replica::Loading { .. } => (self.servers[who].lineage, 0),
             _ => (self.servers[who].lineage, self.offset(who, self.now)),
@@ -116,6 +116,11 @@ impl Fleet {
 
     fn holds(&self, end: Position, write: Position) -> bool {
         self.lineages.common(end, write) >= write.1
+    }
+
+    /// Whether an instance has a write in memory or, if it is stopped, on its disk.
+    pub(crate) fn has_write(&self, who: Index, write: Position) -> bool {
+        self.holds(self.position(who), write)
     }
 
     /// The writes that `holder` has, and none of `others`.

@@ -89,6 +89,8 @@ impl Fleet {
         server.starts += 1;
         server.started_at = now;
         server.follows = server.saved_follows;
+        server.minimum = server.saved_minimum;
+        server.lost_acks.clear();
         (server.link_lost_at, server.disconnected_at) = (None, None);
         server.written.clear();
         server.loading_until = now + 1;

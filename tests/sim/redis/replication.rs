@@ -68,7 +68,7 @@ impl Fleet {
     fn change_keys(&mut self, who: Index, bytes: u64, now: u64, change: impl FnOnce(Keys) -> Keys) -> bool {
         let (server, offset) = (&self.servers[who], self.offset(who, now));
         let takes = server.alive() && !server.hung(now) && !server.loading(now) && server.is_primary();
-        if !takes || server.paused_until > now || server.failing_over.is_some() {
+        if !takes || server.paused_until > now || server.failing_over.is_some() || self.lacks_replicas(who, now) {
             return false;
         }
         let before = self.content_at((server.lineage, offset));
@@ -89,6 +89,14 @@ impl Fleet {
 
     /// What it has now is what it has: a link is lost, or a role changes.
     pub(super) fn freeze(&mut self, who: Index, now: u64) {
+        if let Replica::Up {
+            from,
+            stalled: Some(at),
+        } = self.servers[who].replica
+            && !self.reaches(who, from)
+        {
+            self.servers[from].lost_acks.push(at);
+        }
         if self.servers[who].link_up() {
             self.servers[who].replicated_until = now;
         }

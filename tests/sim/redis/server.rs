@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, NodeId, RunId};
 
-use super::{Index, Keeping};
+use super::{Index, Keeping, Minimum};
 
 /// An instance.
 #[derive(Clone, Debug)]
@@ -98,6 +98,11 @@ pub(crate) struct Server {
     pub(crate) keeps: Option<Keeping>,
     /// What CONFIG SET has changed.
     pub(crate) settings: BTreeMap<String, String>,
+    /// Its `min-replicas-to-write` in memory, and in its configuration file.
+    pub(crate) minimum: Minimum,
+    pub(crate) saved_minimum: Minimum,
+    /// The last acknowledgements of replicas that have closed their connections where it could not notice.
+    pub(super) lost_acks: Vec<u64>,
 }
 
 /// Where an instance has its configuration and its data.
@@ -222,6 +227,9 @@ impl Server {
             no_pause_command: false,
             keeps: None,
             settings: BTreeMap::new(),
+            minimum: Minimum::default(),
+            saved_minimum: Minimum::default(),
+            lost_acks: Vec::new(),
         }
     }
 

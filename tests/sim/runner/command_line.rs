@@ -8,7 +8,7 @@ use clap::Parser;
 use super::sweep::Sweep;
 use super::{Seeds, Simulator};
 use crate::record::Story;
-use crate::{SIMULATORS, full, groups, joined, redis_clusters, workloads};
+use crate::{SIMULATORS, confirmed_writes, full, groups, joined, redis_clusters, workloads};
 
 /// The first argument of a call from `scripts/sim`. Without it the binary is a test harness.
 pub(crate) const MARKER: &str = "--simulate";
@@ -19,6 +19,8 @@ const USAGE_ERROR: u8 = 64;
 struct Options {
     #[arg(long, group = "simulator")]
     workloads: bool,
+    #[arg(long, group = "simulator")]
+    confirmed_writes: bool,
     #[arg(long, group = "simulator")]
     full: bool,
     #[arg(long, group = "simulator")]
@@ -50,6 +52,7 @@ impl Options {
         let has_seeds = self.seed.is_some() || self.seeds.is_some() || self.new.is_some();
         let choices = [
             (self.workloads, &workloads::SIMULATOR),
+            (self.confirmed_writes, &confirmed_writes::SIMULATOR),
             (self.full, &full::SIMULATOR),
             (self.redis_clusters, &redis_clusters::SIMULATOR),
             (self.joined, &joined::SIMULATOR),

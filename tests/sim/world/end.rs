@@ -90,7 +90,7 @@ impl Simulation {
     /// What operators asked and heard has an order, and it ends with what there is.
     fn check_histories(&mut self) -> Result<(), String> {
         if self.core.settings.workloads.is_some() {
-            // No operator acts in these worlds.
+            // The log of these worlds may start again from a backup.
             return Ok(());
         }
         let (state, now) = (self.core.log.state(), self.core.now);

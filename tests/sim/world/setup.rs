@@ -49,6 +49,12 @@ pub(crate) fn make_instances(core: &mut Core) {
             server.no_config_command = core.chance.permille(40);
             // Who takes one away may take others. Not drawn: the stories of most seeds stay as they are.
             server.no_pause_command = server.no_config_command && !server.no_config_file;
+            if core.settings.confirming > 0 {
+                // The setting needs CONFIG, and a configuration file that can be written unless `cfgserver run` starts the instance.
+                core.fleet.shows_lag = true;
+                (server.no_config_command, server.no_pause_command) = (false, false);
+                server.no_config_file = core.settings.is_supervised();
+            }
             if member > 1 && core.chance.permille(80) {
                 server.priority = *core.chance.pick(&[0, 10, 200]);
             }
@@ -218,7 +224,9 @@ fn found_groups(core: &mut Core) {
             }),
         ];
         let wait_ms = core.settings.workloads.map(|workloads| workloads.accept_loss_after_ms);
-        settings.extend(wait_ms.map(|ms| Setting::AcceptLossAfterMs(Some(ms))));
+        settings.extend(wait_ms.map(Setting::AcceptLossAfterMs));
+        settings
+            .extend((core.settings.confirming > 0).then_some(Setting::ConfirmingReplicas(core.settings.confirming)));
         core.found(
             Command::Set {
                 name: name.clone(),

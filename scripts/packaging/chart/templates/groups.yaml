@@ -72,6 +72,10 @@ spec:
             - --first={{ $name }}-0.{{ $pods }}
             - --members={{ $pods }}
             - --set=down-after-milliseconds={{ int $redis.downAfterMilliseconds }}
+            {{- $confirming := ternary .confirmingReplicas $.Values.redis.confirmingReplicas (hasKey . "confirmingReplicas") }}
+            {{- if not (kindIs "invalid" $confirming) }}
+            - --set=confirming-replicas={{ int $confirming }}
+            {{- end }}
             - --forget-after=30s
             - --primary-listen=:6380
             - --http-listen=:9122

@@ -14,7 +14,7 @@ use cfgserver_leader::messages::{MonitorByHostName, Write, WriteError, WriteRepl
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::DebugPeriod;
 use cfgserver_model::{Address, Group, GroupName, Host, HostName, Setting};
-use cfgserver_state::sentinel::errors;
+use cfgserver_state::sentinel::{config_denied, errors};
 use cfgserver_state::{Command, CommandOutcome, Rejection};
 
 use crate::commands::client::parse_integer;
@@ -227,7 +227,21 @@ pub(super) fn set(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
     let name = GroupName::new(&args[2]).map_err(|_| Reply::error(errors::NO_SUCH_MASTER))?;
     let settings = settings::parse(view, &args[3..]);
     let settings = settings.map_err(|refusal| unless_unknown(view, &args[2], refusal))?;
+    check_config_access(view, &name, &settings)?;
     Ok(write(Write::Command(Command::Set { name, settings })))
+}
+
+/// Refuses to turn `confirming-replicas` on for a group with an instance that is known to deny `CONFIG`.
+fn check_config_access(view: &View<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Reply> {
+    let turns_on = settings
+        .iter()
+        .any(|setting| matches!(setting, Setting::ConfirmingReplicas(1..)));
+    let group = view
+        .state
+        .group_named(name.as_str())
+        .filter(|group| turns_on && !group.manages_minimum());
+    let why = group.and_then(|group| config_denied(view.knowledge, group));
+    why.map_or(Ok(()), |why| Err(errors::refused(why)))
 }
 
 /// Returns an effect that submits a write to the leader and replies as Sentinel does.
@@ -283,6 +297,7 @@ fn rejected(rejection: &Rejection) -> Reply {
         | Rejection::Outsider(_)
         | Rejection::ClusterNode(_)
         | Rejection::User(_)
+        | Rejection::Conflict(_)
         | Rejection::Broken(_) => errors::refused(rejection),
     }
 }

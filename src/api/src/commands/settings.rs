@@ -56,7 +56,7 @@ fn read<'a>(
         },
         SettingValueKind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER.as_bytes()) => set(None),
         SettingValueKind::MsOrNever(set) => set(Some(number(0)?)),
-        SettingValueKind::Count(set) => set(u32::try_from(number(1)?).map_err(|_| wrong())?),
+        SettingValueKind::Count { least, set } => set(u32::try_from(number((*least).into())?).map_err(|_| wrong())?),
         SettingValueKind::Text(set) => set(String::from_utf8(value.to_vec()).map_err(|_| wrong())?),
         SettingValueKind::Choice(words) => {
             let chosen = words

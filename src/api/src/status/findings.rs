@@ -11,6 +11,7 @@ use cfgserver_model::{
 use cfgserver_state::ObjectKind;
 use cfgserver_state::sentinel::warnings;
 
+use super::confirmed_writes::{self, ConfirmedWrites};
 use super::drains::{self, is_downtime_expected};
 use super::hosts::{Host, Hosts};
 use super::write_refusals::{by_code, refusing, write_refusals};
@@ -33,6 +34,8 @@ pub(super) struct GroupIssues<'a> {
     down: Vec<(Address, &'a Group, DurationMs)>,
     /// Groups whose primaries refuse writes, and why.
     refusing: Vec<(&'a GroupName, Vec<String>)>,
+    /// Groups whose confirmed writes have less protection than asked, and why.
+    unprotected: Vec<(&'a GroupName, String)>,
     /// Quarantined members, which get no commands, with the reason.
     quarantined: Vec<(Address, &'a str)>,
     /// Instances that an unknown party promoted in a region other than the primary's.
@@ -95,6 +98,9 @@ impl<'a> GroupIssues<'a> {
         if !refusals.is_empty() {
             self.refusing.push((&group.name, refusals));
         }
+        let degraded = ConfirmedWrites::of(sources, group, seen).map(|confirmed| confirmed.degraded);
+        self.unprotected
+            .extend(degraded.filter(|why| !why.is_empty()).map(|why| (&group.name, why)));
         if group.config.quorum as usize > electorate {
             self.outvoted.push(group);
         }
@@ -124,6 +130,7 @@ impl<'a> GroupIssues<'a> {
         let Self {
             down,
             refusing,
+            unprotected,
             quarantined,
             promoted,
             only_keys,
@@ -139,6 +146,7 @@ impl<'a> GroupIssues<'a> {
         } = next;
         self.down.extend(down);
         self.refusing.extend(refusing);
+        self.unprotected.extend(unprotected);
         self.quarantined.extend(quarantined);
         self.promoted.extend(promoted);
         self.only_keys.extend(only_keys);
@@ -187,6 +195,7 @@ impl<'a> GroupIssues<'a> {
             drains::overdue(sources),
             self.instances_down(sources, hosts),
             one_copy(one_copies),
+            confirmed_writes::unprotected(&self.unprotected),
             self.promoted(),
             self.only_keys(),
             self.missing_keys(),

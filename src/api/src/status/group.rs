@@ -8,6 +8,7 @@ use cfgserver_state::Zones;
 use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
 
+use super::confirmed_writes::{self, ConfirmedWrites};
 use super::judge::assess;
 use super::lag::replication_lag;
 use super::write_refusals::write_refusals;
@@ -42,6 +43,9 @@ pub struct GroupStatus {
     pub instances: Vec<InstanceRow>,
     /// How the primary behaves in a network partition.
     pub isolated_primary: IsolatedPrimary,
+    /// The protection of confirmed writes; absent without `confirming-replicas`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmed_writes: Option<ConfirmedWrites>,
     /// Time without a reply after which the primary counts as down, in milliseconds.
     pub down_after_ms: DurationMs,
     /// Output of CFG EXPLAIN, once added: why the group is not being failed over, or the failover's
@@ -158,10 +162,14 @@ impl GroupStatus {
                 .into_iter()
                 .chain(warnings(group, electorate, sources.sightings))
                 .collect(),
-            notes: unproven_restart(group, seen.get(&group.primary)).into_iter().collect(),
+            notes: unproven_restart(group, seen.get(&group.primary))
+                .into_iter()
+                .chain(confirmed_writes::notes(sources, group))
+                .collect(),
             servers: servers.collect(),
             instances: instance_rows(sources, group, &seen, &selection, |_| true),
-            isolated_primary: isolated(seen.get(&group.primary)),
+            isolated_primary: isolated(group, seen.get(&group.primary)),
+            confirmed_writes: ConfirmedWrites::of(sources, group, &seen),
             down_after_ms: group.config.effective_down_after_ms(),
             condition,
             explained: None,
@@ -258,15 +266,17 @@ fn state(sighting: &Sighting) -> InstanceState {
     }
 }
 
-/// Infers partition behavior from INFO: Redis reports `min_slaves_good_slaves` only while it
+/// Infers partition behavior from the protection in force, or else from INFO: Redis reports `min_slaves_good_slaves` only while it
 /// requires good replicas.
-fn isolated(primary: Option<&Sighting>) -> IsolatedPrimary {
-    let Some(info) = primary.and_then(|sighting| sighting.last_info.as_ref()) else {
-        return IsolatedPrimary::Unknown;
-    };
-    if info.needs_replicas {
-        IsolatedPrimary::RefusesWrites
-    } else {
-        IsolatedPrimary::TakesWrites
+fn isolated(group: &Group, primary: Option<&Sighting>) -> IsolatedPrimary {
+    let reported = || Some(primary?.last_info.as_ref()?.needs_replicas);
+    match group
+        .active_durability()
+        .map(|record| record.required > 0)
+        .or_else(reported)
+    {
+        Some(true) => IsolatedPrimary::RefusesWrites,
+        Some(false) => IsolatedPrimary::TakesWrites,
+        None => IsolatedPrimary::Unknown,
     }
 }

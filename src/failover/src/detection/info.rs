@@ -15,8 +15,8 @@ use std::sync::Arc;
 use cfgserver_model::resp::info_fields;
 use cfgserver_model::text::truncate;
 use cfgserver_model::{
-    Address, AofState, CollectMap, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
-    NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
+    AckingReplicas, Address, AofState, CollectMap, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
+    MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -93,6 +93,7 @@ struct RawInfoFields {
     replicas: Vec<ReplicaLine>,
     named_replicas: Vec<NamedReplica>,
     silent_replicas: Vec<Address>,
+    acking_replicas: AckingReplicas,
 }
 
 /// Parses an INFO reply. Unknown lines are skipped, unreadable values count as missing, and of a repeated field the
@@ -179,7 +180,12 @@ impl RawInfoFields {
             if lag_s(value) >= SILENT_S {
                 self.silent_replicas.extend(Address::parse(host, port));
             }
+            let known = self.replicas.len() + self.named_replicas.len();
             self.take_replica(host, port, offset);
+            if value.contains(",state=online,") && lag_s(value) <= WriteMinimum::MAX_LAG_S.into() {
+                self.acking_replicas.all += 1;
+                self.acking_replicas.anonymous += u32::from(self.replicas.len() + self.named_replicas.len() == known);
+            }
         }
     }
 
@@ -259,6 +265,8 @@ impl RawInfoFields {
             snapshot_failed: self.snapshot_failed,
             aof_write_failed: self.log_failed && self.has_log == Some(true),
             needs_replicas: self.needs_replicas,
+            write_minimum: WriteMinimum::NotRead,
+            acking_replicas: self.acking_replicas,
             module_blocks_atomic_migration: self.has_module_against_atomic,
             failing_over: self.failing_over,
             replicas: self.replicas,

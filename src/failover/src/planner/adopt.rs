@@ -69,6 +69,10 @@ pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> 
 /// Detects the one member that an operator has promoted since the primary was lost, and returns the command to adopt it.
 pub(super) fn promoted_by_hand(builder: &PlanBuilder<'_>) -> Option<Command> {
     let group = builder.group;
+    // The primary may not be fenced, and only `ALLOW-OLD-DATA` waives that.
+    if group.manages_minimum() {
+        return None;
+    }
     let served_at = builder.sighting(group.primary)?.continuity.served_at;
     let is_promoted = |(address, member): &(&Address, &Member)| {
         let promoted_at = builder.sighting(**address).and_then(|seen| seen.continuity.promoted_at);

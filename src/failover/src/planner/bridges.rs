@@ -84,8 +84,7 @@ fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
         return BTreeSet::new();
     }
     // It may ask for more replicas than would follow it then.
-    let needs_replicas = builder.info(group.primary).is_some_and(|(info, _)| info.needs_replicas);
-    if needs_replicas {
+    if group.counts_replicas(builder.info(group.primary).as_ref().map(|(info, _)| &**info)) {
         return BTreeSet::new();
     }
     let mut abroad: BTreeMap<&str, Vec<Address>> = BTreeMap::new();

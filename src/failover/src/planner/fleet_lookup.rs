@@ -64,6 +64,10 @@ pub trait FleetLookup {
     fn joins(&self, _group: GroupId, _run_id: &RunId) -> bool {
         false
     }
+    /// Whether the instance at this address is joining the group through planned work.
+    fn joins_at(&self, _group: GroupId, _address: Address) -> bool {
+        false
+    }
     /// Whether every node understands the records of this [`LEVEL`](cfgserver_state::LEVEL).
     fn has_level(&self, _level: u32) -> bool {
         true
@@ -163,6 +167,11 @@ impl FleetLookup for State {
             .into_iter()
             .flat_map(|known| known.joining.values());
         joining.any(|joining| joining.run_id == *run_id)
+    }
+
+    fn joins_at(&self, group: GroupId, address: Address) -> bool {
+        self.membership(group)
+            .is_some_and(|known| known.joining.contains_key(&address))
     }
 
     fn has_level(&self, level: u32) -> bool {

@@ -7,6 +7,7 @@ use cfgserver_model::{Address, DurationMs, Instant, NodeId};
 
 use crate::planner::candidates::eligibility::Ineligible;
 use crate::planner::candidates::selection::Selection;
+use crate::planner::durability::witnesses::Unconfirmed;
 use crate::planner::plan_builder::PlanBuilder;
 
 /// How long a leader keeps leadership before it may hand it over, so that leadership does not travel in circles.
@@ -40,6 +41,7 @@ pub(super) fn node_with_candidates(builder: &PlanBuilder<'_>, selection: &Select
                 | Ineligible::Unresponsive
                 | Ineligible::NoInfo
                 | Ineligible::InfoTooOld
+                | Ineligible::Unconfirmed(Unconfirmed::Absent(_))
         )
     };
     let wanted: Vec<Address> = selection

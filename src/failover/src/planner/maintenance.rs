@@ -2,12 +2,13 @@
 //!
 //! Detection, votes, events and the recording of members continue, and a failover whose candidate
 //! is committed is finished. Only operators open failovers. Nothing is repaired, except that
-//! replicas of a keeper that has left the group return to the primary. A manual switch is adopted,
+//! replicas of a keeper that has left the group return to the primary, and `confirming-replicas` stays in force. A manual switch is adopted,
 //! so that clients get the new address.
 
 use cfgserver_model::DurationMs;
 
 use crate::planner::candidates::selection::Selection;
+use crate::planner::durability::upkeep;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::stages::no_failover;
 use crate::planner::{PlannerInput, adopt, keepers, record_members};
@@ -49,6 +50,9 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         record_members::plan(builder);
     }
     keepers::plan(builder);
+    if !builder.input.outage_agreed() {
+        upkeep::plan(builder);
+    }
 }
 
 /// Returns the command to adopt a manual switch: the recorded primary has for a while been a

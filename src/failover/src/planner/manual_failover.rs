@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, FailoverKind, GroupMode, Instant, Role, RunId, SplitCandidate};
+use cfgserver_model::{Address, DurabilityCheck, FailoverKind, GroupMode, Instant, Role, RunId, SplitCandidate};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::candidates::selection::{SelectionPurpose, check_candidate, select};
+use crate::planner::durability::witnesses;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::accept_as_candidate;
 use crate::planner::{Action, PlannerInput, PlannerState, maintenance};
@@ -23,6 +24,8 @@ pub struct FailoverOptions {
     pub twin: Option<Address>,
     /// ALLOW-OLD-DATA: accept a replica with stale or no data; with TO, any reachable member.
     pub allow_old_data: bool,
+    /// For a failover on behalf of `cfgserver run`: what it has to show about confirmed writes, although it accepts old data.
+    pub check: Option<DurabilityCheck>,
 }
 
 /// Why an operator's failover is refused.
@@ -48,9 +51,11 @@ pub enum FailoverRefusal {
 pub fn plan_manual_failover(
     input: &PlannerInput<'_>,
     memory: &PlannerState,
-    options: FailoverOptions,
+    mut options: FailoverOptions,
     now: Instant,
 ) -> Result<Vec<Action>, FailoverRefusal> {
+    // A plain switchover promotes its candidate after a second, with or without the last confirmed writes.
+    options.coordinated |= input.group.manages_minimum() && purpose(input, options) == SelectionPurpose::Planned;
     if options.coordinated {
         check_primary(input, memory, now)?;
     }
@@ -113,8 +118,25 @@ pub fn plan_manual_failover(
         silent_ms: None,
         candidate,
         run_id,
+        check: options
+            .check
+            .unwrap_or_else(|| witnesses::check_for(&PlanBuilder::new(input, memory, now), purpose(input, options))),
     }));
     Ok(actions)
+}
+
+fn purpose(input: &PlannerInput<'_>, options: FailoverOptions) -> SelectionPurpose {
+    // Votes below the quorum do not count as an outage here: INFO is not read more often for them, and would be too
+    // old.
+    let own = input.sightings.get(&input.group.primary);
+    let down = input.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
+    match down {
+        _ if options.coordinated => SelectionPurpose::Coordinated,
+        _ if options.allow_old_data && options.to.is_some() => SelectionPurpose::Override,
+        _ if options.allow_old_data => SelectionPurpose::OldData,
+        true => SelectionPurpose::Forced,
+        false => SelectionPurpose::Planned,
+    }
 }
 
 fn choose(
@@ -123,17 +145,7 @@ fn choose(
     options: FailoverOptions,
     now: Instant,
 ) -> Result<(Address, RunId), FailoverRefusal> {
-    // Votes below the quorum do not count as an outage here: INFO is not read more often for them, and would be too
-    // old.
-    let own = input.sightings.get(&input.group.primary);
-    let down = input.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
-    let purpose = match down {
-        _ if options.coordinated => SelectionPurpose::Coordinated,
-        _ if options.allow_old_data && options.to.is_some() => SelectionPurpose::Override,
-        _ if options.allow_old_data => SelectionPurpose::OldData,
-        true => SelectionPurpose::Forced,
-        false => SelectionPurpose::Planned,
-    };
+    let purpose = purpose(input, options);
     let Some(to) = options.to else {
         let selection = select(input, memory, purpose, now);
         let reasons = selection.reasons();

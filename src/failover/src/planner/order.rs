@@ -86,6 +86,10 @@ pub enum Order {
     },
     /// Become a master that accepts writes again: undoes `Pause`, `StepDown` and `Yield`.
     TakeBack,
+    /// Stop replicating, also after a restart, so that the old primary gets no more acknowledgements. Keeps id and offset.
+    Disconnect,
+    /// Refuse writes without this many replicas (`min-replicas-to-write`), also after a restart.
+    Require { replicas: u32 },
 }
 
 impl Order {
@@ -93,20 +97,19 @@ impl Order {
     /// unreplicated writes.
     pub fn is_for_replicas(&self) -> bool {
         let keeps_clients = matches!(self, Self::ReplicaOf { disconnect_clients, .. } if !disconnect_clients);
-        keeps_clients || *self == Self::Hold
+        keeps_clients || matches!(self, Self::Hold | Self::Disconnect)
     }
 
-    /// Whether INFO shows that the order took effect. Always false for `Pause`, `Unpause` and
-    /// `TakeBack`.
+    /// Whether INFO shows that the order took effect. Always false for orders whose effect INFO does not show.
     pub fn is_confirmed_by(&self, info: &InstanceInfo) -> bool {
         match self {
             Self::Promote => info.role == Role::Primary,
             Self::ReplicaOf { primary, host, .. } => {
                 info.role == Role::Replica && follows(info, *primary, host.as_ref())
             }
-            Self::Hold | Self::StepDown { .. } => info.has_stepped_down(),
+            Self::Hold | Self::Disconnect | Self::StepDown { .. } => info.has_stepped_down(),
             Self::Yield { to, host, .. } => info.failing_over == Some(true) || follows(info, *to, host.as_ref()),
-            Self::Pause { .. } | Self::Unpause | Self::TakeBack => false,
+            Self::Pause { .. } | Self::Unpause | Self::TakeBack | Self::Require { .. } => false,
         }
     }
 }
@@ -141,6 +144,8 @@ impl fmt::Display for Order {
                 ms,
             } => write!(f, "fail over to {to} as {host} within {ms} ms"),
             Self::TakeBack => f.write_str("take back"),
+            Self::Disconnect => f.write_str("disconnect from the primary"),
+            Self::Require { replicas } => write!(f, "set min-replicas-to-write {replicas}"),
         }
     }
 }

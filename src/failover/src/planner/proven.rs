@@ -8,6 +8,7 @@ use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, Ve
 use cfgserver_state::Command;
 
 use crate::planner::adopt::adopt;
+use crate::planner::durability::witnesses;
 use crate::planner::later_history;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::related;
@@ -43,6 +44,9 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let until = builder.state.took_over_at.plus(OTHERS_SEEN_WITHIN_MS);
     if builder.now < until && !others_seen(builder) {
         builder.wake_by(until);
+        return;
+    }
+    if witnesses::may_be_replaced(builder, &info.0) {
         return;
     }
     let (group, on) = builder.target();
@@ -94,10 +98,12 @@ fn has_replaced(
     let mut own = shown.into_iter().chain(recorded);
     let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_new = !member.promoted && member.quarantine.is_none();
-    let is_master = info.role == Role::Primary && !info.loading && info.keys > 0;
+    // With `confirming-replicas`, only a leader gives a master a minimum and replicas, however many switches ago the backup was taken.
+    let was_promoted = group.manages_minimum() && info.needs_replicas && !was_primary && has_replicas(info);
+    let is_master = info.role == Role::Primary && !info.loading && (info.keys > 0 || was_promoted);
     is_new
         && is_master
-        && own.any(|own| Some(own) == left)
+        && (own.any(|own| Some(own) == left) || was_promoted && !primary.is_some_and(has_replicas))
         && (has_replicas(info) || !primary.is_some_and(has_replicas))
 }
 

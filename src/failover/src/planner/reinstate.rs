@@ -8,6 +8,7 @@
 
 use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, RunId};
 
+use crate::planner::durability::witnesses;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::synced_foreign_data;
 use crate::planner::stages::no_failover::DEMOTED_MS;
@@ -58,9 +59,12 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Optio
         builder.wake_by(failed.until);
         return None;
     }
+    if witnesses::may_be_replaced(builder, &info) {
+        return None;
+    }
     let member = builder.group.primary_member()?;
     let foreign = builder.identify(primary, member, &info).is_unrelated();
-    let ours = member.quarantine.is_none() && member.synced && !foreign;
+    let ours = member.quarantine.is_none() && member.synced && !foreign && !witnesses::outlives(builder, &info);
     (ours && has_its_data(builder.group, member, &info)).then(|| (primary, info.run_id.clone()))
 }
 

@@ -262,6 +262,8 @@ fn due(
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
+        // A failover disconnected it, and was then called off.
+        Deviation::WrongPrimary if builder.group.manages_minimum() && info.has_stepped_down() => 0,
         Deviation::WrongPrimary if builder.group.replicates_from_keeper(info) => keepers::UNLINKED_MS,
         // Others copy it.
         Deviation::WrongPrimary if builder.group.bridges.contains(&address) => 0,

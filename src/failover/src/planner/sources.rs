@@ -106,7 +106,8 @@ pub(super) fn order_replicaof(
     source: Address,
     disconnect_clients: bool,
 ) -> bool {
-    if builder.order_in_flight(address) || builder.has_order_for(address) {
+    let is_on_record = builder.group.may_attach(address) || defects::is_on(Mutation::ConfirmerNotRecorded);
+    if builder.order_in_flight(address) || builder.has_order_for(address) || !is_on_record {
         return false;
     }
     let OrderLinkStatus::Ready { .. } = builder.link(address, run_id) else {

@@ -8,8 +8,9 @@ use cfgserver_model::{
 use crate::planner::candidates::home;
 use crate::planner::data::age::{self, Gap};
 use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
+use crate::planner::durability::witnesses::{self, Unconfirmed};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::{Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
+use crate::planner::{FailoverOptions, Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
 
 /// Maximum age of the INFO by which replicas are ranked.
 const FRESH_MS: DurationMs = 2_000;
@@ -26,8 +27,8 @@ pub enum StartStep {
     Reply(StartRole),
     /// Read the INFO of all members, and let the instance ask again.
     RefreshInfo,
-    /// Promote this replica. The instance starts as its replica when it asks again.
-    FailOver(Address),
+    /// Promote a replica. The instance starts as its replica when it asks again.
+    FailOver(FailoverOptions),
 }
 
 pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &StartReport, now: Instant) -> StartStep {
@@ -57,14 +58,30 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
     let step = match (report.saved_ms, group.config.unmanaged_reason(input.times.wall)) {
         // An operator may have put a backup in place of the data.
         (_, Some(UnmanagedReason::Observed)) | (Some(_), Some(UnmanagedReason::FailoverOff(_))) => None,
-        (Some(saved_ms), None) => newer_replica(&builder, report, now.minus(saved_ms)).map(StartStep::FailOver),
+        (Some(saved_ms), None) => {
+            let saved_at = now.minus(saved_ms);
+            let newer =
+                newer_replica(&builder, report, saved_at).map(|to| fail_over(&builder, to, SelectionPurpose::Forced));
+            newer.or_else(|| instead_of_outdated_primary(&builder, saved_at))
+        }
         (None, _) => instead_of_empty_primary(&builder, report),
     };
     step.unwrap_or_else(|| {
         if is_running {
             return wait(format!("the previous primary is still running at {}", group.primary));
         }
-        StartStep::Reply(StartRole::Primary)
+        let min_replicas = group.active_durability().map_or(0, |record| record.minimum);
+        StartStep::Reply(StartRole::Primary { min_replicas })
+    })
+}
+
+/// `purpose` is the one for which the replica was selected.
+fn fail_over(builder: &PlanBuilder<'_>, to: Address, purpose: SelectionPurpose) -> StartStep {
+    StartStep::FailOver(FailoverOptions {
+        to: Some(to),
+        allow_old_data: true,
+        check: Some(witnesses::check_for(builder, purpose)),
+        ..FailoverOptions::default()
     })
 }
 
@@ -101,7 +118,15 @@ fn role_of_replica(builder: &PlanBuilder<'_>, report: &StartReport) -> StartRole
         return StartRole::wait("the whole group is down: waiting for its primary to start first");
     }
     // The nodes protect only the data of instances that they know.
-    let is_known = group.replicas().any(|(address, _)| report.is_member(group, *address));
+    let own = group
+        .replicas()
+        .map(|(address, _)| *address)
+        .find(|address| report.is_member(group, *address));
+    let is_known = own.is_some();
+    // A member that was given up must be on record again before it can confirm writes. A repair attaches it then.
+    if own.is_some_and(|address| !group.may_attach(address)) {
+        return StartRole::Detached;
+    }
     // The address of a primary that is down may be reused.
     let recorded = group.primary_member().and_then(|primary| primary.run_id.as_ref());
     let primary = builder
@@ -158,6 +183,40 @@ fn newer_replica(builder: &PlanBuilder<'_>, report: &StartReport, saved_at: Inst
     })
 }
 
+/// With `confirming-replicas`, returns what to do while a replica has writes from after the primary last saved, but is not proven to have
+/// all confirmed ones.
+fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> Option<StartStep> {
+    builder.group.active_durability()?;
+    let is_newer = |address: &Address| {
+        let (Some(member), Some((info, _))) = (builder.group.members.get(address), builder.info(*address)) else {
+            return false;
+        };
+        let replica = ObservedReplica {
+            address: *address,
+            member,
+            info: &info,
+        };
+        let until = age::current_until(builder, replica).filter(|_| !age::is_from_files(builder, replica));
+        info.role == Role::Replica && until.is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
+    };
+    let purpose = SelectionPurpose::Emptied;
+    let selection = select(builder.input, builder.state, purpose, builder.now);
+    if let Some(to) = selection
+        .eligible
+        .iter()
+        .copied()
+        .find(|to| is_newer(to) && home::check(builder, *to).is_ok())
+    {
+        return Some(fail_over(builder, to, purpose));
+    }
+    let mut ineligible = selection.ineligible.iter();
+    let (address, why) = ineligible
+        .find(|(address, why)| matches!(why, Ineligible::Unconfirmed(Unconfirmed::Absent(_))) && is_newer(address))?;
+    Some(wait(format!(
+        "{address} has newer data than this primary, and cannot be promoted yet: {why}"
+    )))
+}
+
 /// Returns what to do while any replica has keys, or may return with them.
 fn instead_of_empty_primary(builder: &PlanBuilder<'_>, report: &StartReport) -> Option<StartStep> {
     let group = builder.group;
@@ -168,7 +227,7 @@ fn instead_of_empty_primary(builder: &PlanBuilder<'_>, report: &StartReport) -> 
             .is_some_and(|(info, _)| info.keys > 0 || info.loading)
     };
     if let Some(address) = selection.eligible.iter().copied().find(has_keys) {
-        return Some(StartStep::FailOver(address));
+        return Some(fail_over(builder, address, SelectionPurpose::Emptied));
     }
     let mut ineligible = selection.ineligible.iter().filter(|(address, why)| {
         builder.is_connected(**address) && !matches!(why, Ineligible::Quarantined(_) | Ineligible::StaleSyncFile)
@@ -230,7 +289,7 @@ mod tests {
         assert!(follows(step(true)));
         assert_eq!(
             step(false),
-            StartStep::Reply(StartRole::Primary),
+            StartStep::Reply(StartRole::Primary { min_replicas: 0 }),
             "a stray master is repaired"
         );
     }

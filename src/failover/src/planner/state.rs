@@ -14,7 +14,9 @@ use cfgserver_model::{
 use cfgserver_state::Command;
 
 use crate::planner::data::freshness::SIMULTANEOUS_MS;
+use crate::planner::durability::DurabilityWatch;
 use crate::planner::host_names::{self, HostLookup, ResolvedHost};
+use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returned_primary::SuspectPrimary;
 use crate::planner::stages::no_failover;
 use crate::planner::{Action, Order, PlannerInput, bridges, keepers, maintenance, repair};
@@ -76,6 +78,8 @@ pub struct PlannerState {
     outsiders: BTreeSet<Address>,
     /// An INFO from before this moment may still list an instance that was forgotten.
     pub(super) forgotten_until: Option<Instant>,
+    /// Set while the group has `confirming-replicas`.
+    pub(super) durability: Option<Box<DurabilityWatch>>,
 }
 
 /// The stage of the open failover, and when this leader first saw it.
@@ -151,6 +155,8 @@ pub enum OrderFailure {
     LeaseLost,
     /// The instance refused, with this error.
     Refused(Arc<str>),
+    /// The order was carried out, but the instance could not save its configuration.
+    Unsaved,
     Unreachable,
     /// The connection broke, or no reply came in time: the effect is unknown.
     Unknown,
@@ -245,6 +251,7 @@ impl PlannerState {
         self.bridge_refused_at.retain(|address, _| known(address));
         let recent = |lookup: &HostLookup| lookup.in_flight || now.since(lookup.asked_at) < Self::LOOKUP_MS;
         self.lookups.retain(|_, lookup| recent(lookup));
+        self.durability = DurabilityWatch::observe(&PlanBuilder::new(input, self, now));
     }
 
     /// Updates the suspicion that the primary has lost data. INFO on the order connection may show
@@ -365,6 +372,9 @@ impl PlannerState {
                 if let Some(OrderLinkState::Open { reading, .. }) = self.links.get_mut(address) {
                     *reading = true;
                 }
+                if let Some(watch) = self.durability.as_mut().filter(|_| *address == input.group.primary) {
+                    watch.polled_at = now;
+                }
             }
             Action::ResolveHost { host, port, .. } => self.lookup_started(input, host, *port, now),
             Action::RefreshInfo => self.info_asked_at = Some(now),
@@ -399,7 +409,13 @@ impl PlannerState {
                     offset: None,
                 });
             }
-            Order::ReplicaOf { .. } | Order::Hold | Order::Unpause | Order::StepDown { .. } | Order::TakeBack => {}
+            Order::ReplicaOf { .. }
+            | Order::Hold
+            | Order::Unpause
+            | Order::StepDown { .. }
+            | Order::TakeBack
+            | Order::Disconnect
+            | Order::Require { .. } => {}
         }
         let order = SentOrder {
             order: order.clone(),
@@ -433,7 +449,7 @@ impl PlannerState {
         let result = result.map(|info| info.map(Arc::new));
         match &result {
             Ok(Some(info)) => self.read_after_order(address, info, now),
-            Ok(None) | Err(OrderFailure::OtherProcess | OrderFailure::Unknown) => {
+            Ok(None) | Err(OrderFailure::OtherProcess | OrderFailure::Unknown | OrderFailure::Unsaved) => {
                 self.links.remove(&address);
             }
             Err(OrderFailure::Unreachable) => {

@@ -81,6 +81,9 @@ pub enum OrderError {
     /// The instance refused the order; its error text.
     #[error("refused: {0}")]
     Refused(String),
+    /// The order was carried out, but will not outlast a restart; the error text of `CONFIG REWRITE`.
+    #[error("carried out, but not saved: {0}")]
+    Unsaved(String),
     /// A later generation of this cfgserver cluster manages the instance. The order was not sent.
     #[error("the nodes at {others} act for a later generation of this cluster")]
     Replaced {

@@ -143,6 +143,7 @@ fn make_plan(
             info: sighting.raw_info,
             foreign_sentinel: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
             needs_upgrade: needs_upgrade(group, &seen, address).is_some(),
+            config_denied: cfgserver_state::sentinel::config_denied(sightings, group),
         }
     };
     let proxies =

@@ -182,7 +182,7 @@ pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64
     }
     let found = scan(&mut way, None, keys).await?;
     let settings = read_settings(context, logins(group)).await;
-    let needed = settings.into_values().map(|settings| settings.min_replicas_to_write);
+    let needed = settings.into_values().map(|settings| settings.fixed_minimum(group));
     Ok(GroupSample {
         keys: found.map(|found| found.keys).unwrap_or_default(),
         min_replicas: needed.max().unwrap_or(0),

@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cfgserver_failover::planner::{Order, OrderCheckInput, OrderFailure, OrderLinkError, is_order_still_valid};
-use cfgserver_model::{Address, Group, InstanceConnectInfo, InstanceInfo, Role, RunId, Sighting, Term};
+use cfgserver_model::resp::request;
+use cfgserver_model::{
+    Address, Failover, Group, InstanceConnectInfo, InstanceInfo, Role, RunId, Sighting, Term, WriteMinimum,
+};
 use cfgserver_state::State;
 use tracing::{debug, info, warn};
 
@@ -17,6 +20,7 @@ use crate::conversations::{
     yield_to_later_generation,
 };
 use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner};
+use crate::planned_work::setting_value;
 
 /// Timeout for opening a connection, including its first INFO.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -88,7 +92,7 @@ pub async fn run_job(
 ) -> JobDone {
     let news = match job {
         ConnectionJob::Read => {
-            let read = connection.refresh(READ_TIMEOUT).await;
+            let read = read(context, id, connection.as_mut()).await;
             ConnectionEvent::Read(read.map_err(|error| link_fault(id, &error)))
         }
         ConnectionJob::Order { run_id, order } => {
@@ -96,6 +100,35 @@ pub async fn run_job(
         }
     };
     JobDone::new(id, Some(connection), news)
+}
+
+/// Reads INFO, and of a primary with `confirming-replicas` also the settings that make it refuse writes.
+async fn read(
+    context: &dyn LeaderContext,
+    id: ConnectionId,
+    connection: &mut dyn OrderConnection,
+) -> Result<InstanceInfo, OrderError> {
+    let is_polled = |group: &Arc<Group>| {
+        group.manages_minimum()
+            && group.primary == id.address
+            && !group.failover.as_ref().is_some_and(Failover::is_undecided)
+    };
+    if !context.state().group(id.group).is_some_and(is_polled) {
+        return connection.refresh(READ_TIMEOUT).await;
+    }
+    let asked = WriteMinimum::NAMES.map(|name| request(["CONFIG", "GET", name]));
+    let replies = connection.send(&asked, &|_| true, READ_TIMEOUT).await?;
+    let value = |place: usize| setting_value(replies.get(place)?)?.parse().ok();
+    let write_minimum = value(0)
+        .zip(value(1))
+        .map_or(WriteMinimum::Unreadable, |(replicas, max_lag_s)| WriteMinimum::Is {
+            replicas,
+            max_lag_s,
+        });
+    Ok(InstanceInfo {
+        write_minimum,
+        ..connection.refresh(READ_TIMEOUT).await?
+    })
 }
 
 async fn give(
@@ -191,6 +224,10 @@ pub(super) async fn send_order(
             info!(target: "cfgserver::control", group = %name, revision, %address, %order, "command executed");
             context.order_carried_out(order);
         }
+        // `status` reports it. A read-only file is the rule in containers.
+        Err(error @ OrderError::Unsaved(_)) => {
+            info!(target: "cfgserver::control", group = %name, revision, %address, %order, %error, "command executed");
+        }
         Err(error) => {
             warn!(target: "cfgserver::control", group = %name, revision, %address, %order, %error, "command failed");
         }
@@ -228,6 +265,7 @@ fn order_fault(error: &OrderError) -> OrderFailure {
         OrderError::OtherProcess { .. } => OrderFailure::OtherProcess,
         OrderError::LeaseLost | OrderError::Replaced { .. } | OrderError::LossUnreported => OrderFailure::LeaseLost,
         OrderError::Refused(text) => OrderFailure::Refused(text.as_str().into()),
+        OrderError::Unsaved(_) => OrderFailure::Unsaved,
         OrderError::Link(LinkError::Refused) => OrderFailure::Unreachable,
         OrderError::Link(_) | OrderError::Full | OrderError::Info(_) => OrderFailure::Unknown,
     }

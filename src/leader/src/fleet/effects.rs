@@ -31,6 +31,12 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
         let (Some(before), Some(group)) = (draft.state.group(id), group) else {
             continue;
         };
+        if group.manages_minimum()
+            && !before.manages_minimum()
+            && let Some(why) = (draft.input.instance)(before, before.primary).config_denied
+        {
+            draft.refuse(RefusalCode::Invalid, &[&group.name], vec![why]);
+        }
         for (place, row) in TABLE.iter().enumerate().filter(|(_, row)| differs(row, before, group)) {
             let (from, to) = (text(row, &before.config), text(row, &group.config));
             match cause(draft, &after, before, group, row) {

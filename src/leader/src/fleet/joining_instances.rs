@@ -25,7 +25,7 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
             let Some(Ok(found)) = draft.input.joining_instances.get(address) else {
                 continue;
             };
-            if found.min_replicas > replicas && !wanted.contains_key(MIN_REPLICAS) {
+            if found.min_replicas > replicas && !wanted.contains_key(MIN_REPLICAS) && !group.manages_minimum() {
                 refusing.push(*address);
             }
             if found.priority == Some(0) && !wanted.contains_key(PRIORITY) {

@@ -35,6 +35,8 @@ pub struct InstancePlanInfo {
     pub foreign_sentinel: Option<Address>,
     /// Whether the instance must be upgraded before it can load its primary's data.
     pub needs_upgrade: bool,
+    /// Why the instance's group cannot have `confirming-replicas`.
+    pub config_denied: Option<String>,
 }
 
 impl InstancePlanInfo {

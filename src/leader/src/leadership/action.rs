@@ -123,7 +123,10 @@ impl ConnectionEvent {
             Self::Answered(Ok(info)) => info.is_some(),
             Self::Answered(Err(fault)) => match fault {
                 OrderFailure::LeaseLost | OrderFailure::Refused(_) => true,
-                OrderFailure::OtherProcess | OrderFailure::Unreachable | OrderFailure::Unknown => false,
+                OrderFailure::OtherProcess
+                | OrderFailure::Unreachable
+                | OrderFailure::Unknown
+                | OrderFailure::Unsaved => false,
             },
         }
     }

@@ -275,8 +275,8 @@ impl<R> LeaderEngine<R> {
                     self.actions.push(LeaderAction::RefreshInfo(input.group.id));
                     Some(StartRole::wait("the leader is querying the replicas"))
                 }
-                Some(StartStep::FailOver(to)) => {
-                    (request.options.to, request.options.allow_old_data) = (Some(to), true);
+                Some(StartStep::FailOver(options)) => {
+                    request.options = options;
                     None
                 }
             };
@@ -594,7 +594,7 @@ impl<R> LeaderEngine<R> {
             coordinated,
             to: Some(to),
             twin,
-            allow_old_data: false,
+            ..FailoverOptions::default()
         };
         let request = FailoverRequest {
             options,

@@ -306,7 +306,9 @@ impl DrainCheck<'_> {
         let Some(settings) = self.settings.get(&next) else {
             return self.unread_settings(group, (next, copies), seen);
         };
-        for (kind, why) in settings.promotion_blockers(self.settings.get(&group.primary), copies) {
+        for (kind, why) in
+            settings.promotion_blockers(settings.fixed_minimum(group), self.settings.get(&group.primary), copies)
+        {
             self.note(kind, &group.name, format!("{next} {why}"));
         }
         let info = |address: &Address| seen.get(address)?.last_info.as_deref();
@@ -328,7 +330,7 @@ impl DrainCheck<'_> {
     /// `min-replicas-to-write` is set, but not its value.
     fn unread_settings(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
         let info = seen.get(&next).map(Sighting::info_text).unwrap_or_default();
-        let Some(good) = info_field(&info, "min_slaves_good_slaves") else {
+        let Some(good) = info_field(&info, "min_slaves_good_slaves").filter(|_| !group.manages_minimum()) else {
             return;
         };
         // It accepts writes with as many replicas as it has now.

@@ -1,7 +1,7 @@
 //! The Redis settings that determine the impact of rebooting an instance.
 
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{InstanceUsers, Instant};
+use cfgserver_model::{Group, InstanceUsers, Instant};
 
 use super::plan::DrainBlockerKind;
 
@@ -41,12 +41,26 @@ impl InstanceSettings {
         (!faults.is_empty()).then(|| faults.join("; "))
     }
 
-    /// Returns why the instance would refuse writes or clients as the primary. `copies` is the
+    /// Returns the number of replicas that the instance needs as this group's primary, however many it has.
+    pub fn fixed_minimum(&self, group: &Group) -> u64 {
+        if group.manages_minimum() {
+            0
+        } else {
+            self.min_replicas_to_write
+        }
+    }
+
+    /// Returns why the instance would refuse writes or clients as a primary that needs `minimum` replicas. `copies` is the
     /// number of healthy instances, including this one.
-    pub(super) fn promotion_blockers(&self, primary: Option<&Self>, copies: u64) -> Vec<(DrainBlockerKind, String)> {
-        let (wanted, left) = (self.min_replicas_to_write, copies.saturating_sub(1));
+    pub(super) fn promotion_blockers(
+        &self,
+        minimum: u64,
+        primary: Option<&Self>,
+        copies: u64,
+    ) -> Vec<(DrainBlockerKind, String)> {
+        let left = copies.saturating_sub(1);
         let too_few =
-            (wanted >= copies).then(|| format!("has min-replicas-to-write {wanted}, but only {left} would be left"));
+            (minimum >= copies).then(|| format!("has min-replicas-to-write {minimum}, but only {left} would be left"));
         let too_few = too_few.map(|why| (DrainBlockerKind::MinReplicas, why));
         let users = primary.and_then(|primary| self.lacks_users(primary));
         too_few

@@ -8,7 +8,7 @@ pub fn change_of(row: &SettingSpec) -> Setting {
     match &row.kind {
         SettingValueKind::Ms { set, .. } => set(12_345),
         SettingValueKind::MsOrNever(set) => set(None),
-        SettingValueKind::Count(set) => set(7),
+        SettingValueKind::Count { set, .. } => set(7),
         SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set("/bin/sample".to_owned()),
         SettingValueKind::Choice(words) => words.last().expect("a choice").1.clone(),
         SettingValueKind::Renamed => Setting::RenameCommand {

@@ -26,6 +26,22 @@ pub(super) fn proposal(group: &Group, command: &Command, now: ClockReading) {
                 }
             }
         }
+        Command::Durability { record, .. } => {
+            let known = group.durability.as_deref().cloned().unwrap_or_default();
+            let (required, asked) = (record.required, group.config.confirming_replicas);
+            if required < known.required {
+                warn!(target: "cfgserver::control", group = %group.name, required, asked, "protection of confirmed writes lowered");
+            } else if required > known.required {
+                info!(target: "cfgserver::control", group = %group.name, required, asked, "protection of confirmed writes raised");
+            }
+            for address in known
+                .confirmers
+                .keys()
+                .filter(|address| !record.confirmers.contains_key(address))
+            {
+                info!(target: "cfgserver::control", group = %group.name, %address, "replica no longer awaited by failovers");
+            }
+        }
         Command::UndoFailover { epoch, fault, .. } => {
             info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "rolling back switchover");
         }

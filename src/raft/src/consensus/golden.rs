@@ -20,7 +20,10 @@ use cfgserver_leader::messages::{AdminRequest, MonitorByHostName, Requester, Wri
 use cfgserver_model::{ClusterId, Group, Setting, settings};
 use cfgserver_state::{Command, CommandOutcome, Rejection, State, StateHeader};
 use cfgserver_test_support::golden::Book;
-use groups::{group, in_maintenance, promoting, undoing, with_later_settings, with_other_password, with_priority};
+use groups::{
+    group, in_maintenance, promoting, undoing, with_confirmed_writes, with_later_settings, with_other_password,
+    with_priority,
+};
 use names::command_name;
 use openraft::EntryPayload;
 use openraft::raft::{
@@ -174,6 +177,12 @@ fn state_records_keep_their_bytes() {
             "group that inherits settings",
             header(),
             fleet::with_own_settings(group()),
+        ),
+        (
+            1,
+            "group with confirmed writes",
+            header(),
+            with_confirmed_writes(group()),
         ),
     ] {
         let records = state_records(&header, &group);

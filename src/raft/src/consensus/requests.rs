@@ -108,8 +108,8 @@ impl<'a> RequestRow<'a> {
                 let options = FailoverOptions {
                     coordinated: *coordinated,
                     to: *to,
-                    twin: None,
                     allow_old_data: *old_data,
+                    ..FailoverOptions::default()
                 };
                 let handler = service(move |leader, by| leader.failover(name.clone(), options, by));
                 row(1, Normal, Forward, Allowed, handler)

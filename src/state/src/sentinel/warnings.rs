@@ -42,7 +42,44 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
         let (users, addresses) = (first(&users), first(&addresses));
         format!("clients could not log in after a failover to {addresses}: users of the primary that it lacks, or knows by other passwords: {users}")
     }));
+    if group.manages_minimum() {
+        warnings.extend(about_confirmed_writes(group, seen));
+    }
     warnings
+}
+
+fn about_confirmed_writes(group: &Group, seen: &dyn Sightings) -> impl Iterator<Item = String> + use<> {
+    let excluded = group.replicas().filter(|(_, member)| member.priority == Some(0));
+    let excluded = Vec::from_iter(excluded.map(|(address, _)| *address));
+    let excluded = (!excluded.is_empty()).then(|| {
+        format!(
+            "priority 0 on {}: a failover waits if only such a replica has the last confirmed writes",
+            first(&excluded)
+        )
+    });
+    let primary = seen.sighting(group.id, group.primary).and_then(|seen| seen.last_info);
+    let scripts = primary
+        .filter(|info| !info.release.applies_minimum_to_scripts())
+        .map(|info| {
+            format!(
+                "the primary runs {}: before Redis 6.2.7, scripts keep writing to an isolated primary",
+                info.release.label()
+            )
+        });
+    excluded.into_iter().chain(scripts)
+}
+
+/// Returns why a group cannot have `confirming-replicas`, if an instance is known to deny `CONFIG`.
+pub fn config_denied(seen: &dyn Sightings, group: &Group) -> Option<String> {
+    let needed = [RequiredCommand::CONFIG_GET, RequiredCommand::CONFIG_SET];
+    let denies = |(address, commands): (Address, Vec<RequiredCommand>)| {
+        Some((address, commands.into_iter().find(|one| needed.contains(one))?))
+    };
+    let (address, denied) = seen.refused(group).into_iter().find_map(denies)?;
+    Some(format!(
+        "group {}: confirming-replicas needs {}, which {address} denies: permit it, or name it with rename-command",
+        group.name, denied.command
+    ))
 }
 
 /// Describes a denied command, and the consequence of lacking it.

@@ -133,6 +133,7 @@ impl TestedState {
             silent_ms: None,
             candidate,
             run_id,
+            check: Default::default(),
         }
     }
 

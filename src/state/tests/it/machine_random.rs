@@ -120,6 +120,7 @@ impl Draft {
                     silent_ms: None,
                     candidate,
                     run_id: run_id(self.port),
+                    check: Default::default(),
                 }
             }
             10 | 11 => Command::CompletePromotion {

@@ -114,7 +114,7 @@ impl Startup<'_> {
             RestartStep::Start if is_running => {
                 bail!("the previous primary is still running at {}", group.primary.address)
             }
-            RestartStep::Start => return Ok(Role::Primary),
+            RestartStep::Start => return Ok(Role::Primary { min_replicas: 0 }),
             RestartStep::Wait => bail!("this primary has no data: waiting for the replicas, which may have it"),
             RestartStep::FailOver => best.iter().flat_map(|best| ["TO", best]).collect(),
             RestartStep::FailOverToOldData => vec!["ALLOW-OLD-DATA"],

@@ -76,7 +76,7 @@ fn setting(choices: &mut Choices<'_>) -> Setting {
     match &row.kind {
         SettingValueKind::Ms { set, .. } => set(choices.number()),
         SettingValueKind::MsOrNever(set) => set((!choices.one_in(4)).then(|| choices.number())),
-        SettingValueKind::Count(set) => set(u32::try_from(choices.number()).unwrap_or(u32::MAX)),
+        SettingValueKind::Count { set, .. } => set(u32::try_from(choices.number()).unwrap_or(u32::MAX)),
         SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set(choices.text(8)),
         SettingValueKind::Choice(words) => words[usize::from(choices.below(words.len() as u8))].1.clone(),
         SettingValueKind::Renamed => Setting::RenameCommand {
@@ -264,6 +264,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
                 silent_ms: None,
                 candidate,
                 run_id,
+                check: Default::default(),
             }
         }
         12 => {

@@ -2,8 +2,8 @@
 
 use cfgserver_failover::detection::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver_model::{
-    Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes, NamedReplica,
-    ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
+    AckingReplicas, Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
+    NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// Any text at all.
@@ -182,6 +182,8 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         snapshot_failed: lines.is("rdb_last_bgsave_status", "err"),
         aof_write_failed: lines.is("aof_enabled", "1") && lines.is("aof_last_write_status", "err"),
         needs_replicas: lines.last(&["min_slaves_good_slaves"]).is_some(),
+        write_minimum: WriteMinimum::NotRead,
+        acking_replicas: acking(&lines),
         module_blocks_atomic_migration: lines
             .0
             .iter()
@@ -193,6 +195,21 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         named_replicas,
         unresponsive_replicas: silent_replicas,
     })
+}
+
+fn acking(lines: &Lines) -> AckingReplicas {
+    let (mut acking, mut kept) = (AckingReplicas::default(), 0);
+    for line in lines.numbered("slave") {
+        let is_usable = replica(line).is_some();
+        let lag = line.split(',').find_map(|part| part.strip_prefix("lag="));
+        let is_recent = lag.and_then(|lag| lag.parse::<u64>().ok()).is_none_or(|lag| lag < 3);
+        if kept < REPLICA_LINES_MAX && line.contains(",state=online,") && is_recent {
+            acking.all += 1;
+            acking.anonymous += u32::from(!is_usable);
+        }
+        kept += usize::from(is_usable);
+    }
+    acking
 }
 
 fn aof(lines: &Lines) -> AofState {

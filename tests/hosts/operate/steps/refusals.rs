@@ -68,8 +68,8 @@ fn set(run: &mut Run, group: usize, values: &[(&str, String)]) {
 }
 
 /// Some group that has clients without a proxy, and its primary.
-fn draw(run: &mut Run) -> Option<(usize, SocketAddr)> {
-    let groups = 0..run.fleet.groups.len();
+fn draw(run: &mut Run, fits: fn(&Run, usize) -> bool) -> Option<(usize, SocketAddr)> {
+    let groups = (0..run.fleet.groups.len()).filter(|group| fits(run, *group));
     let groups: Vec<usize> = groups.filter(|group| has_writer(&run.fleet.groups[*group])).collect();
     let group = *run.chance.pick(&groups);
     Some((group, run.fleet.published(&run.fleet.groups[group].name)?))
@@ -77,7 +77,9 @@ fn draw(run: &mut Run) -> Option<(usize, SocketAddr)> {
 
 /// A limit of memory is too low, and is raised.
 pub(super) fn full_memory(run: &mut Run) {
-    let Some((group, primary)) = draw(run) else { return };
+    let Some((group, primary)) = draw(run, |_, _| true) else {
+        return;
+    };
     let server = run.fleet.server(primary);
     let used = server.and_then(|server| server.fact("memory", "used_memory"));
     let used = used.and_then(|used| used.parse::<u64>().ok()).unwrap_or(1 << 20);
@@ -97,13 +99,20 @@ pub(super) fn full_memory(run: &mut Run) {
     }
 }
 
+/// Whether the fleet file may set the group's minimum: the leader manages that of a group that protects its writes.
+fn takes_minimum(run: &Run, group: usize) -> bool {
+    !run.fleet.protects_writes(group)
+}
+
 fn minimum(count: u64) -> [(&'static str, String); 1] {
     [("min-replicas-to-write", count.to_string())]
 }
 
 /// One replica must be in sync, and all are stopped.
 pub(super) fn no_replicas(run: &mut Run) {
-    let Some((group, primary)) = draw(run) else { return };
+    let Some((group, primary)) = draw(run, takes_minimum) else {
+        return;
+    };
     run.say(format!(
         "{} needs a replica for writes, and has none",
         run.fleet.groups[group].name
@@ -124,7 +133,8 @@ pub(super) fn no_replicas(run: &mut Run) {
 
 /// Writes need a replica for a while.
 pub(super) fn min_replicas(run: &mut Run) {
-    let group = run.chance.index(run.fleet.groups.len());
+    let groups = Vec::from_iter((0..run.fleet.groups.len()).filter(|group| takes_minimum(run, *group)));
+    let group = *run.chance.pick(&groups);
     run.say(format!(
         "writes to {} need a replica for some seconds",
         run.fleet.groups[group].name

@@ -282,5 +282,8 @@ fn order_name(order: &Order) -> &'static str {
         Order::StepDown { .. } => "order: step down",
         Order::Yield { .. } => "order: fail over",
         Order::TakeBack => "order: take back",
+        Order::Disconnect => "order: disconnect",
+        Order::Require { replicas: 0 } => "order: require no replica",
+        Order::Require { .. } => "order: require replicas",
     }
 }

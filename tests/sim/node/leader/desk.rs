@@ -50,8 +50,8 @@ impl Node {
                 let options = FailoverOptions {
                     coordinated,
                     to,
-                    twin: None,
                     allow_old_data: old_data,
+                    ..FailoverOptions::default()
                 };
                 self.failover(core, &name, options, reply);
             }

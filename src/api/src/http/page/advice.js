@@ -39,6 +39,7 @@ const ADVICE = {
   'no-primary': why(['status', 'one-copy']),
   'refuses-writes': why(),
   'one-copy': why(['status', 'one-copy']),
+  'confirming-replicas': why(),
   unknown: why(['status', 'one-copy']),
   'region-not-ready': ['Which groups:', ['region']],
   'region-behind': ['Which group:', ['region']],

@@ -152,9 +152,9 @@ pub(super) fn from_text(row: &SettingSpec, value: &str) -> Result<Setting, Strin
         },
         SettingValueKind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER) => set(None),
         SettingValueKind::MsOrNever(set) => set(Some(number().map_err(|why| format!("{why} or {}", settings::NEVER))?)),
-        SettingValueKind::Count(set) => {
-            let count = u32::try_from(number()?).ok().filter(|count| *count > 0);
-            set(count.ok_or("expected 1 or more")?)
+        SettingValueKind::Count { least, set } => {
+            let count = u32::try_from(number()?).ok().filter(|count| count >= least);
+            set(count.ok_or_else(|| format!("expected {least} or more"))?)
         }
         SettingValueKind::Text(set) => set(value.to_owned()),
         SettingValueKind::Choice(words) => {

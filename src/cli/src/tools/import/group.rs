@@ -150,9 +150,11 @@ pub(super) fn convert_number(row: &SettingSpec, number: u64, notes: &mut Vec<Str
         SettingValueKind::Ms { least, .. } if number < least => {
             Err(format!("{name}: the unit is milliseconds, and the minimum is {least}"))
         }
-        SettingValueKind::Count(_) if u32::try_from(number).is_err() => Err(format!("{name}: the number is too large")),
+        SettingValueKind::Count { .. } if u32::try_from(number).is_err() => {
+            Err(format!("{name}: the number is too large"))
+        }
         // A Sentinel waits for the failover's timeout then before it turns the replicas; a node does not.
-        SettingValueKind::Count(_) if number == 0 => {
+        SettingValueKind::Count { least: 1, .. } if number == 0 => {
             notes.push(format!(
                 "{name} 0 becomes 1: with 0, the replicas would replicate from a new primary only after failover-timeout"
             ));

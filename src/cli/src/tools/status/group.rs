@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
+use cfgserver_api::status::{ConfirmedWrites, GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
 use cfgserver_model::text::format_duration;
 
 use super::columns::{Column, ColumnAlign, head, lag, memory, table, without_leader};
@@ -42,7 +42,9 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
     for line in explained {
         _ = writeln!(text, "  {line}");
     }
-    if status.instances.len() > 1 {
+    if let Some(confirmed) = &status.confirmed_writes {
+        text.push_str(&confirmed_writes(confirmed));
+    } else if status.instances.len() > 1 {
         text.push_str("\nIf a network partition isolates the primary\n");
         text.push_str(&cut_off(status));
     }
@@ -53,6 +55,10 @@ fn headline(status: &GroupStatus) -> String {
     let (name, condition) = (&status.name, &status.condition);
     let state = health_label(condition.health).to_uppercase();
     let since = condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
+    let degraded = status
+        .confirmed_writes
+        .as_ref()
+        .map_or("", |confirmed| &confirmed.degraded);
     match condition.health {
         GroupHealth::Ok if !status.refuses_writes.is_empty() => {
             format!("{name} REFUSES WRITES: {}", status.refuses_writes.join("; "))
@@ -60,6 +66,7 @@ fn headline(status: &GroupStatus) -> String {
         GroupHealth::Ok if !status.cannot_fail_over.is_empty() => {
             format!("{name} CANNOT FAIL OVER: {}", status.cannot_fail_over)
         }
+        GroupHealth::Ok if !degraded.is_empty() => format!("{name} DEGRADED: {degraded}"),
         GroupHealth::Ok => format!("{name} {state}"),
         _ => format!("{name} {state}{}: {}", since.unwrap_or_default(), condition.reason),
     }
@@ -113,6 +120,27 @@ pub(super) fn state(row: &InstanceRow) -> String {
     format!("{answers}{successor}{error}")
 }
 
+fn confirmed_writes(confirmed: &ConfirmedWrites) -> String {
+    let ConfirmedWrites {
+        asked,
+        in_force,
+        degraded,
+        ..
+    } = confirmed;
+    let state = match degraded.as_str() {
+        "" => format!("  confirming-replicas {asked} is in force, and a failover would wait for no instance.\n"),
+        why => format!("! {why}.\n"),
+    };
+    let isolated = match in_force {
+        0 => "An isolated primary keeps accepting writes, and is not replaced",
+        _ => "An isolated primary refuses writes before its successor accepts any",
+    };
+    format!(
+        "\nConfirmed writes\n{state}  A write that WAIT {asked} has confirmed survives every automatic failover. {isolated}.\n  \
+         Exception: a replica that was given up after accept-loss-after-milliseconds, and returns behind a partition.\n"
+    )
+}
+
 fn cut_off(status: &GroupStatus) -> String {
     let next = match status.held_back.as_str() {
         "" => format!(
@@ -124,13 +152,14 @@ fn cut_off(status: &GroupStatus) -> String {
     match status.isolated_primary {
         IsolatedPrimary::TakesWrites => format!(
             "  min-replicas-to-write is not set. Clients that still reach the old primary keep writing to it, and lose all\n  \
-             of these writes when a replica is promoted. {next}\n  To limit the loss, run on every instance:\n\n      \
-             CONFIG SET min-replicas-to-write 1\n      CONFIG REWRITE\n\n  \
-             The trade-off: a primary with no connected replicas refuses writes.\n"
+             of these writes when a replica is promoted. {next}\n  To stop it first, and to keep every write that WAIT 1 has confirmed:\n\n      \
+             SENTINEL SET {} confirming-replicas 1\n\n  \
+             The trade-off: a failover takes up to 5 s longer, and waits for replicas that are missing.\n",
+            status.name
         ),
         IsolatedPrimary::RefusesWrites => format!(
-            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds. Writes accepted\n  \
-             until then are lost. {next}\n"
+            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds, unless enough\n  \
+             replicas are isolated with it. What it accepts is lost, even if WAIT has confirmed it. {next}\n"
         ),
         IsolatedPrimary::Unknown => {
             "  No INFO from the primary is available, so min-replicas-to-write is unknown.\n".to_owned()

@@ -144,7 +144,12 @@ async fn one_group(options: &StatusOptions, nodes: &ClusterClient, name: &str) -
         nodes.with_node_options(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
     })?;
     let takes_writes = status.condition.health == GroupHealth::Ok && status.refuses_writes.is_empty();
-    let is_well = takes_writes && status.cannot_fail_over.is_empty() && status.source.is_current() && is_whole;
+    let is_protected = status
+        .confirmed_writes
+        .as_ref()
+        .is_none_or(|confirmed| confirmed.degraded.is_empty());
+    let is_well =
+        takes_writes && is_protected && status.cannot_fail_over.is_empty() && status.source.is_current() && is_whole;
     Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
 }
 

@@ -7,6 +7,7 @@ use cfgserver_model::{Address, Quarantine, Sighting, Timestamp};
 
 use crate::planner::candidates::promotion_risk::{PromotionRisk, TooLittleMemory};
 use crate::planner::data::missing_keys::MissingKeys;
+use crate::planner::durability::witnesses::Unconfirmed;
 
 /// Why a replica cannot be promoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub enum Ineligible {
         until: Option<Timestamp>,
         why: Arc<Ineligible>,
     },
+    /// The replica may lack a write that `WAIT` has confirmed.
+    Unconfirmed(Unconfirmed),
     /// The replica's link to the live primary is down.
     NotConnected,
     /// The instance is a second master alongside the primary.
@@ -117,6 +120,7 @@ impl fmt::Display for Ineligible {
             Self::Failed(why) => return write!(f, "failed as a candidate: {why}"),
             Self::NeedsUpgrade(why) => return f.write_str(why),
             Self::MissingKeys(missing) => return write!(f, accepted!("{}"), missing),
+            Self::Unconfirmed(why) => return write!(f, accepted!("{}"), why),
             Self::Waiting { on, why, .. } => return write!(f, "{why}; waiting for {on}, which may have more"),
             Self::TooLittleMemory(why) => return why.fmt(f),
             Self::Risky(why) => return why.fmt(f),

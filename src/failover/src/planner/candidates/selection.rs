@@ -18,6 +18,7 @@ use crate::planner::candidates::release::needs_upgrade;
 use crate::planner::candidates::{home, leading};
 use crate::planner::data::age::{self, Gap};
 use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
+use crate::planner::durability::witnesses;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::in_sync;
 use crate::planner::safety::identity::{Identity, claimed_elsewhere, related, same_replid};
@@ -83,7 +84,7 @@ impl SelectionPurpose {
     }
 
     /// Whether this is a planned switchover from a healthy primary.
-    pub(super) fn is_switchover(self) -> bool {
+    pub(crate) fn is_switchover(self) -> bool {
         self == Self::Planned || self.is_coordinated()
     }
 
@@ -469,7 +470,9 @@ fn fitness(
     if matches!(grade, Ok(_) | Err(Ineligible::MissingKeys(_))) {
         leading::check(builder, purpose, address, &info)?;
     }
-    Ok((info.clone(), grade?))
+    let grade = grade?;
+    witnesses::check(builder, witnesses::check_for(builder, purpose), address).map_err(Ineligible::Unconfirmed)?;
+    Ok((info, grade))
 }
 
 /// Checks only that a member is reachable, is not loading, and is neither another group's instance

@@ -1,12 +1,13 @@
 //! Grades a member's data by its [age](super::age), and holds the limits beyond which only an operator promotes it.
 
-use cfgserver_model::{DurationMs, Group, GroupConfig, InstanceInfo, Role, StaleReason};
+use cfgserver_model::{DurationMs, Group, GroupConfig, InstanceInfo, Lineage, Role, StaleReason};
 use cfgserver_state::STALE_DATA_LEVEL;
 
 use crate::planner::data::age::{self, Gap};
 use crate::planner::data::marks::out_of_sync_since;
 use crate::planner::data::{DataGrade, ObservedReplica, waiting};
 use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::same_replid;
 use crate::planner::{Ineligible, SelectionPurpose};
 
 /// Data is stale if it lacks the writes of this many down-after periods (Sentinel's rule).
@@ -30,6 +31,18 @@ pub(super) fn max_lag_ms(config: &GroupConfig) -> DurationMs {
     max_away_ms(config).max(LAG_MS)
 }
 
+/// Whether a replica still streams from a former primary, as both do after a partition. Its offset is not one of the primary's stream.
+fn follows_former_primary(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
+    let group = builder.group;
+    let former = group.primary_lineage().and_then(|lineage| lineage.replid2.as_ref());
+    let is_former = |its: &Lineage| former == Some(&its.replid) || group.histories.contains(&its.replid);
+    let is_present = same_replid(info.lineage.as_ref(), group.primary_lineage());
+    is_linked(info)
+        && info.primary != Some(group.primary)
+        && !is_present
+        && info.lineage.as_ref().is_some_and(is_former)
+}
+
 /// Returns the grade and the reason if a member's data is not current.
 pub(super) fn staleness(
     builder: &PlanBuilder<'_>,
@@ -43,6 +56,9 @@ pub(super) fn staleness(
         let is_away = out_of_sync_since(builder, address, info).is_some();
         return match info.role {
             Role::Replica if lags_too_far(builder, replica) => stale,
+            _ if purpose.is_switchover() && follows_former_primary(builder, info) => {
+                Some((DataGrade::Recent, Ineligible::NotConnected))
+            }
             _ if is_linked(info) => None,
             _ if purpose.is_coordinated() => Some((DataGrade::Recent, Ineligible::NotConnected)),
             _ if is_restarted => Some((DataGrade::Uncertain, Ineligible::StaleAfterRestart)),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, DataDir, Failover, FailoverKind, FailoverStage, Group, InstanceInfo, RunId, Sighting, Timestamp, Verdict,
+    Address, DataDir, Failover, FailoverKind, FailoverStage, Group, InstanceInfo, Role, RunId, Sighting, Timestamp,
+    Verdict,
 };
 
 use crate::planner::safety::identity;
@@ -74,7 +75,9 @@ pub fn is_order_still_valid(
         | Order::Unpause
         | Order::StepDown { .. }
         | Order::Yield { .. }
-        | Order::TakeBack => true,
+        | Order::TakeBack
+        | Order::Disconnect
+        | Order::Require { .. } => true,
     }
 }
 
@@ -131,6 +134,8 @@ pub(crate) fn broken_rule(
                 Some("the committed primary is not made a replica")
             } else if group.failover.as_ref().is_some_and(Failover::is_undecided) {
                 Some("no replica is reconfigured while the primary may still change")
+            } else if !group.may_attach(address) && !defects::is_on(Mutation::ConfirmerNotRecorded) {
+                Some("a replica that can confirm writes is committed first")
             } else if group.failover.is_none() && group.config.automatic.is_off(wall) && !leaves_keeper() {
                 Some("no instance is repaired while automatic failover is off")
             } else {
@@ -141,6 +146,18 @@ pub(crate) fn broken_rule(
             let is_open = group.failover.is_some() || group.config.automatic.is_off(wall);
             (address == group.primary || member.quarantine.is_some() || group.bridges.is_empty() || is_open)
                 .then_some("only a replica that is to follow a bridge waits for it")
+        }
+        Order::Disconnect => {
+            let is_allowed = group.manages_minimum() && address != group.primary && member.quarantine.is_none();
+            (!is_allowed).then_some("only replicas that can confirm writes are disconnected")
+        }
+        Order::Require { replicas } => {
+            let is_allowed = group.durability.as_ref().is_some_and(|record| match promoting {
+                _ if address != group.primary => *replicas == 0 && info.is_some_and(|info| info.role == Role::Replica),
+                Some(_) => *replicas >= record.minimum,
+                None => *replicas == record.minimum,
+            });
+            (!is_allowed).then_some("min-replicas-to-write is committed before it is set")
         }
         Order::Pause { .. } if address != group.primary => Some("writes are paused on the primary only"),
         Order::Pause { .. } if promoting.is_none() => Some("writes are paused before a promotion only"),
@@ -171,8 +188,8 @@ pub(crate) fn broken_rule(
 mod tests {
     use std::sync::Arc;
 
+    use cfgserver_model::AutoFailover;
     use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
-    use cfgserver_model::{AutoFailover, Role};
 
     use super::*;
 
@@ -198,6 +215,7 @@ mod tests {
             opened_at: cfgserver_model::Timestamp(0),
             twin: None,
             stage: FailoverStage::Promote,
+            check: Default::default(),
         });
         group
     }

@@ -3,18 +3,19 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member, ReplicationPosition, Role,
-    RunId, Sighting, StaleReason, UnmanagedReason,
+    Address, DurabilityCheck, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member,
+    ReplicationPosition, Role, RunId, Sighting, StaleReason, UnmanagedReason,
 };
 
 use crate::planner::candidates::selection::{SelectionPurpose, select};
 use crate::planner::data::freshness::{self, SHORT_GAP_MS};
 use crate::planner::data::{ObservedReplica, age, missing_keys, waiting};
+use crate::planner::durability::{fencing, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data};
 use crate::planner::safety::identity::{of_group_lineage, related, same_replid};
 use crate::planner::stages::no_failover;
-use crate::planner::{Ineligible, PlannerInput, PlannerState, host_names, maintenance};
+use crate::planner::{Ineligible, PlannerInput, PlannerState, Unconfirmed, host_names, maintenance};
 
 /// How long to wait for fresh INFO of the replicas.
 const FRESH_WITHIN_MS: DurationMs = 500;
@@ -166,6 +167,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     );
     let Some((candidate, run_id)) = selection.chosen else {
         no_failover::wake_for_failed_candidates(builder);
+        if builder.group.manages_minimum() && is_suspected(builder) {
+            fencing::disconnect_all(builder);
+        }
         return false;
     };
     no_failover::open(builder, FailoverKind::Emptied, candidate, run_id);
@@ -192,7 +196,9 @@ pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
             .replicas()
             .filter(|(_, member)| member.synced && member.quarantine.is_none())
     };
-    if copies().any(|(address, member)| is_back(builder, *address, member, returned)) {
+    // With `confirming-replicas`, a failover that is proven necessary may be waiting for another replica.
+    let is_waiting = group.manages_minimum() && is_suspected(builder);
+    if is_waiting || copies().any(|(address, member)| is_back(builder, *address, member, returned)) {
         return true;
     }
     let waits =
@@ -293,6 +299,21 @@ fn has_more(
         .and_then(|source| group.members.get(&source));
     if copies_it || replica.keys == 0 || replica.loading || source.is_some_and(|source| source.promoted) {
         return false;
+    }
+    if let Some(record) = group.active_durability() {
+        // Only this process has what was confirmed since it took over.
+        if record.process.as_ref() == Some(&primary.run_id) {
+            return false;
+        }
+        // What counts is the data of the replica that is ahead, even if that has no key left.
+        if let Err(Unconfirmed::Behind(_)) = witnesses::check(builder, DurabilityCheck::Surviving, rival.address) {
+            return false;
+        }
+        // The replica is proven to have every confirmed write, and the primary's files show no position.
+        let is_proven = || witnesses::check(builder, DurabilityCheck::All, rival.address).is_ok();
+        if !matches!(returned.began_with, InitialData::Until(1..)) && is_proven() {
+            return true;
+        }
     }
     // A primary that serves is not replaced by stale data.
     let is_stale = || freshness::lags_too_far(builder, rival);

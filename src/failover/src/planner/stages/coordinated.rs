@@ -24,6 +24,7 @@ use cfgserver_model::{
 
 use super::promote::{RETRY_MS, abort};
 use crate::planner::candidates::leading;
+use crate::planner::durability::fencing;
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::stages::promote::fence::{
     PAUSE_MS, PrimaryOffset, PromotionGate, WritePauseStatus, candidates_caught_up, pause, prefetch_candidate_info,
@@ -207,8 +208,11 @@ fn step_down(
     info: &InstanceInfo,
 ) -> PromotionGate {
     let primary = failover.old_primary;
-    let is_any = |_: &Order| true;
-    let (order, answer) = match builder.last_order(primary, attempt.entered_at, is_any) {
+    let is_step = |order: &Order| !matches!(order, Order::Require { .. });
+    let (order, answer) = match builder.last_order(primary, attempt.entered_at, is_step) {
+        LastOrderStatus::None if fencing::before_stepping_down(builder, attempt.entered_at, info) => {
+            return PromotionGate::Wait;
+        }
         LastOrderStatus::None if wait_for_catch_up(builder, failover, attempt) => {
             prefetch_candidate_info(builder, failover, attempt);
             poll_info(builder, primary);

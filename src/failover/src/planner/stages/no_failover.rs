@@ -8,6 +8,7 @@ use cfgserver_model::{
 use cfgserver_state::Command;
 
 use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
+use crate::planner::durability::{fencing, upkeep, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returning_link::awaits_primary_until;
 use crate::planner::safety::{brake, returned_primary};
@@ -33,6 +34,7 @@ const VOTES_SETTLE_MS: DurationMs = 1_000;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     release_writes(builder);
+    fencing::watch_links(builder);
     proven::plan(builder);
     same_process::plan(builder);
     first_primary::plan(builder);
@@ -79,6 +81,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     bridges::plan(builder);
     keepers::plan(builder);
     repair::plan(builder);
+    upkeep::plan(builder);
 }
 
 /// Mode `observe`: sends no orders, publishes outages, and adopts external switches.
@@ -225,7 +228,13 @@ fn find_present_primary(builder: &mut PlanBuilder<'_>) {
 /// Opens a failover to this process.
 pub(crate) fn open(builder: &mut PlanBuilder<'_>, kind: FailoverKind, candidate: Address, run_id: RunId) {
     let (group, on) = builder.target();
+    let purpose = if kind == FailoverKind::Emptied {
+        SelectionPurpose::Emptied
+    } else {
+        SelectionPurpose::Outage
+    };
     builder.propose(Command::OpenFailover {
+        check: witnesses::check_for(builder, purpose),
         group,
         on,
         kind,

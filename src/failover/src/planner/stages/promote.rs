@@ -18,6 +18,7 @@ pub(crate) use fence::PAUSE_MS;
 use fence::{PromotionGate, fence};
 
 use crate::planner::candidates::selection::{SelectionPurpose, select};
+use crate::planner::durability::fencing::{self, Fencing, LEASE_MS};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity;
 use crate::planner::safety::identity::related;
@@ -57,12 +58,21 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover) {
                 fence(builder, failover, &attempt)
             };
             match gate {
-                PromotionGate::Open => builder.order(failover.candidate, &failover.candidate_run_id, Order::Promote),
+                PromotionGate::Open if is_coordinated(failover) => promote(builder, failover),
+                PromotionGate::Open => match fencing::fence(builder, failover, &attempt) {
+                    Fencing::Done => promote(builder, failover),
+                    Fencing::Pending => expire(builder, failover, &attempt),
+                    Fencing::Failed => abort(builder, failover, FailoverAbortReason::NoGoodReplica),
+                },
                 PromotionGate::Wait => expire(builder, failover, &attempt),
                 PromotionGate::Abort(why) => abort(builder, failover, FailoverAbortReason::Primary(why)),
             }
         }
     }
+}
+
+fn promote(builder: &mut PlanBuilder<'_>, failover: &Failover) {
+    builder.order(failover.candidate, &failover.candidate_run_id, Order::Promote);
 }
 
 /// State of the committed candidate.
@@ -219,7 +229,7 @@ fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &S
         Err(OrderFailure::OtherProcess) => Some(CandidateStatus::Lost("restarted".into())),
         Err(OrderFailure::Unreachable) => Some(CandidateStatus::Lost("connection refused".into())),
         Err(OrderFailure::Refused(text)) => Some(CandidateStatus::Lost(format!("refused: {text}").into())),
-        Ok(None) | Err(OrderFailure::LeaseLost | OrderFailure::Unknown) => {
+        Ok(None) | Err(OrderFailure::LeaseLost | OrderFailure::Unknown | OrderFailure::Unsaved) => {
             let retry_at = memory.at.plus(RETRY_MS);
             if builder.now < retry_at && down_since(builder, failover).is_none() {
                 builder.wake_by(retry_at);
@@ -286,7 +296,10 @@ fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Failover
     if is_coordinated(failover) && !attempt.promote_sent {
         return super::coordinated::expire(builder, failover, attempt);
     }
-    let deadline = attempt.entered_at.plus(builder.group.config.failover_timeout_ms);
+    let lease_ms = if builder.group.manages_minimum() { LEASE_MS } else { 0 };
+    let deadline = attempt
+        .entered_at
+        .plus(builder.group.config.failover_timeout_ms.saturating_add(lease_ms));
     if builder.now >= deadline {
         abort(builder, failover, FailoverAbortReason::Timeout);
     } else {

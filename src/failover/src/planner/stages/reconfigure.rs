@@ -11,6 +11,7 @@ use cfgserver_model::{
 use cfgserver_state::Command;
 
 use crate::planner::candidates::release::needs_upgrade;
+use crate::planner::durability::upkeep;
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity::same_replid;
 use crate::planner::safety::returned_primary;
@@ -57,6 +58,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &B
     same_process::plan(builder);
     if !builder.has_proposal() {
         record_members::plan(builder);
+    }
+    if builder.group.config.mode == GroupMode::Manage && !builder.input.outage_agreed() {
+        upkeep::plan(builder);
     }
     watch_progress(builder, &steps);
 }
@@ -184,7 +188,7 @@ fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> BridgeLinkStatu
     };
     // The new primary may need each of them before it accepts writes.
     let primary = builder.info(builder.group.primary);
-    if primary.is_some_and(|(primary, _)| primary.needs_replicas) {
+    if builder.group.counts_replicas(primary.as_ref().map(|(info, _)| &**info)) {
         return BridgeLinkStatus::NotBridged;
     }
     let stage = builder.group.failover.as_ref().map(|failover| &failover.stage);

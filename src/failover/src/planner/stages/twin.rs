@@ -79,7 +79,7 @@ fn second(
             Some(Err(OrderFailure::OtherProcess)) => return TwinStatus::Lost("restarted".into()),
             Some(Err(OrderFailure::Unreachable)) => return TwinStatus::Lost("connection refused".into()),
             Some(Err(OrderFailure::Refused(text))) => return TwinStatus::Lost(format!("refused: {text}").into()),
-            Some(Ok(None) | Err(OrderFailure::LeaseLost | OrderFailure::Unknown)) | None => {
+            Some(Ok(None) | Err(OrderFailure::LeaseLost | OrderFailure::Unknown | OrderFailure::Unsaved)) | None => {
                 let retry_at = memory.at.plus(RETRY_MS);
                 if builder.now < retry_at {
                     builder.wake_by(retry_at);

@@ -124,6 +124,7 @@ mod tests {
                 stage: FailoverStage::Undo {
                     fault: FailoverAbortReason::Timeout,
                 },
+                check: Default::default(),
             });
             Self {
                 group,

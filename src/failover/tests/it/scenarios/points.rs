@@ -23,5 +23,7 @@ pub(super) fn order_point(order: &Order) -> &'static str {
         Order::StepDown { .. } => "step-down",
         Order::Yield { .. } => "yield",
         Order::TakeBack => "take-back",
+        Order::Disconnect => "disconnect",
+        Order::Require { .. } => "require",
     }
 }

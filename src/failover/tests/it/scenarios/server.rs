@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{
-    Address, AofState, DataDir, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
-    NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
+    AckingReplicas, Address, AofState, DataDir, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
+    MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// How long a full copy of the data takes.
@@ -273,6 +273,7 @@ impl Server {
             }
             Order::Pause { ms } => self.paused_until = now + ms,
             Order::Unpause => self.paused_until = 0,
+            Order::Disconnect | Order::Require { .. } => panic!("scenarios have no confirming-replicas"),
             Order::Hold | Order::StepDown { .. } => self.become_replica(NOWHERE, now),
             Order::Yield { to, ms, .. } => {
                 self.paused_until = now + ms;
@@ -369,6 +370,8 @@ impl Server {
             snapshot_failed: false,
             aof_write_failed: false,
             needs_replicas: false,
+            write_minimum: WriteMinimum::NotRead,
+            acking_replicas: AckingReplicas::default(),
             module_blocks_atomic_migration: false,
             failing_over: (!self.version.starts_with('5')).then_some(self.failing_over.is_some()),
             replicas: lines()

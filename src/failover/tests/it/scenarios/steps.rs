@@ -162,7 +162,7 @@ fn set(cluster: &mut FakeCluster, name: &str, option: &str, value: &str) {
     let setting = match &row.kind {
         SettingValueKind::Ms { set, .. } => set(number(value)),
         SettingValueKind::MsOrNever(set) => set((value != settings::NEVER).then(|| number(value))),
-        SettingValueKind::Count(set) => set(number(value)),
+        SettingValueKind::Count { set, .. } => set(number(value)),
         SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set(value.to_owned()),
         SettingValueKind::Choice(words) => {
             let chosen = words.iter().find(|(word, _)| *word == value);
@@ -262,8 +262,8 @@ fn parse_options(words: &[&str]) -> FailoverOptions {
     FailoverOptions {
         coordinated: words.first() == Some(&"coordinated"),
         to,
-        twin: None,
         allow_old_data: words.first() == Some(&"allow-old-data"),
+        ..FailoverOptions::default()
     }
 }
 
@@ -288,14 +288,8 @@ fn start(cluster: &mut FakeCluster, name: &str, instance: &str, options: &[&str]
     match cluster.with_scene(&group, |input| {
         planner::plan_start(input, &PlannerState::new(now), &report, now)
     }) {
-        StartStep::FailOver(to) => {
-            let options = FailoverOptions {
-                to: Some(to),
-                allow_old_data: true,
-                ..FailoverOptions::default()
-            };
-            cluster.manual_failover(name, options);
-        }
+        StartStep::FailOver(options) => cluster.manual_failover(name, options),
+        StartStep::Reply(StartRole::Primary { .. }) => cluster.print("primary"),
         StartStep::Reply(StartRole::Wait { reason }) => cluster.print(format!("wait: {reason}")),
         StartStep::Reply(StartRole::Replica { primary, .. }) => cluster.print(format!("replica of {primary}")),
         StartStep::Reply(role) => cluster.print(format!("{role:?}").to_lowercase()),

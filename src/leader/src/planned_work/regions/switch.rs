@@ -245,7 +245,7 @@ fn check_settings(
         return Ok(to);
     };
     let replicas = group.members.len() as u64 - 1;
-    let minimum = its.min_replicas_to_write;
+    let minimum = its.fixed_minimum(group);
     if minimum > replicas {
         return Err(format!(
             "{to} has min-replicas-to-write {minimum}, but would have only {replicas}"

@@ -173,7 +173,7 @@ fn lacks_replicas(
     next: Address,
     is_there: impl Fn(&Address) -> bool,
 ) -> Option<String> {
-    let needs_replicas = sightings.get(&next)?.last_info.as_ref()?.needs_replicas;
+    let needs_replicas = sightings.get(&next)?.last_info.as_ref()?.needs_replicas && !group.manages_minimum();
     let is_alone = !group
         .members
         .keys()

@@ -167,6 +167,7 @@ impl Drained {
             silent_ms: None,
             candidate: to,
             run_id: run_id.clone(),
+            check: Default::default(),
         };
         self.apply(open);
         assert_eq!(self.look(), [], "one move at a time");
@@ -212,6 +213,7 @@ impl Drained {
             silent_ms: None,
             candidate: THERE,
             run_id: RunId::new("b"),
+            check: Default::default(),
         });
         let (on, epoch) = (self.group().version, self.group().epoch);
         let fault = cfgserver_model::FailoverAbortReason::Primary("a client blocks it".into());
@@ -301,6 +303,7 @@ fn a_primary_that_moves_while_the_drain_is_ended_comes_back() {
         silent_ms: None,
         candidate: THERE,
         run_id: run_id.clone(),
+        check: Default::default(),
     });
     let (host, on) = (HERE.ip, None);
     drained.apply(Command::Planned {

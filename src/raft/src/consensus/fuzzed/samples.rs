@@ -99,6 +99,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
                 silent_ms: None,
                 candidate,
                 run_id,
+                check: Default::default(),
             },
             Command::CompletePromotion {
                 group,

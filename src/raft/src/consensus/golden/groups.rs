@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    AbortedFailover, AutoFailover, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Fork, Group,
-    GroupConfig, GroupId, GroupOverrides, Member, OriginalMonitorArgs, Outage, Switch, Timestamp,
+    AbortedFailover, AutoFailover, Durability, DurabilityCheck, Failover, FailoverAbortReason, FailoverKind,
+    FailoverStage, Fork, Group, GroupConfig, GroupId, GroupOverrides, Member, MinimumProblem, OriginalMonitorArgs,
+    Outage, Switch, Timestamp,
 };
 
 use super::values::{host, member, name, run_id, steps, v4, v6};
@@ -24,6 +25,30 @@ pub(super) fn with_later_settings(mut group: Group) -> Group {
 /// The same, and a member has reported its priority.
 pub(super) fn with_priority(mut group: Group) -> Group {
     group.members.values_mut().for_each(|member| member.priority = Some(0));
+    group
+}
+
+pub(super) fn durability() -> Durability {
+    Durability {
+        process: Some(run_id('b')),
+        stream: Some("c".repeat(40).into()),
+        minimum: 2,
+        required: 1,
+        confirmers: BTreeMap::from([(v4(1), Some(run_id('a'))), (v4(3), None)]),
+        unidentified: 1,
+        configured: BTreeSet::from([v4(2)]),
+        problem: Some(MinimumProblem::Unsaved),
+    }
+}
+
+/// The same, with `confirming-replicas`.
+pub(super) fn with_confirmed_writes(mut group: Group) -> Group {
+    group.config.confirming_replicas = 2;
+    group.durability = Some(Arc::new(durability()));
+    group
+        .failover
+        .iter_mut()
+        .for_each(|failover| failover.check = DurabilityCheck::Surviving);
     group
 }
 
@@ -63,6 +88,7 @@ pub(super) fn group() -> Group {
         histories: Vec::new(),
         wish: Some(Arc::new(super::planned::primary_wish())),
         unproven: false,
+        durability: None,
         bridges: BTreeSet::from([v4(1)]),
         keeper: Some(v4(9)),
         given_up: BTreeMap::from([(v4(1), at)]),
@@ -80,6 +106,7 @@ pub(super) fn group() -> Group {
             opened_at: at,
             twin: None,
             stage: FailoverStage::Reconfigure { steps: steps() },
+            check: Default::default(),
         }),
         outage: Some(Outage {
             since: at,

@@ -33,6 +33,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::Configure { .. } => "configure",
         Command::Name { .. } => "name",
         Command::Prove { .. } => "prove",
+        Command::Durability { .. } => "durability",
         Command::Stand { .. } => "stand",
         Command::CountOnce { .. } => "count once",
         Command::Readdress { .. } => "readdress",

@@ -160,6 +160,7 @@ pub(super) fn commands() -> Vec<Command> {
         silent_ms: (kind == FailoverKind::Automatic).then_some(1_000),
         candidate: v4(2),
         run_id: run_id('b'),
+        check: Default::default(),
     };
     let mut commands = vec![
         Command::Noop,
@@ -361,6 +362,17 @@ pub(super) fn commands() -> Vec<Command> {
     commands.extend(super::rollout::commands());
     commands.extend(super::redis_clusters::commands());
     commands.extend(super::joined::commands());
+    commands.extend([
+        Command::Set {
+            name: name("orders"),
+            settings: vec![Setting::ConfirmingReplicas(2)],
+        },
+        Command::Durability {
+            group,
+            on,
+            record: Box::new(super::groups::durability()),
+        },
+    ]);
     commands
 }
 

@@ -157,6 +157,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
             silent_ms: None,
             candidate,
             run_id,
+            check: Default::default(),
         },
         other => other,
     };

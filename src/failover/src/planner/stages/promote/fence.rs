@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, DurationMs, Failover, FailoverKind, Instant, Role, RunId};
+use cfgserver_model::{Address, DurationMs, Failover, FailoverKind, InstanceInfo, Instant, Role, RunId};
 
 use super::RETRY_MS;
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
@@ -218,7 +218,7 @@ pub(crate) fn read_primary_offset(
     }
 }
 
-/// Whether all candidates have reached `offset`. Until they have, INFO is read on their order
+/// Whether all candidates have reached `offset` in the old primary's stream. Until they have, INFO is read on their order
 /// connections without waiting for the probe. INFO from before this stage does not count: it may be
 /// about another stream.
 pub(crate) fn candidates_caught_up(
@@ -227,11 +227,17 @@ pub(crate) fn candidates_caught_up(
     attempt: &FailoverAttempt,
     offset: u64,
 ) -> PromotionGate {
+    let primary = builder.info(failover.old_primary);
+    let stream = primary.as_ref().and_then(|(info, _)| info.lineage.as_ref());
+    let is_in_stream = |info: &InstanceInfo| {
+        let both = stream.zip(info.lineage.as_ref());
+        both.is_none_or(|(stream, its)| its.ids().any(|replid| *replid == stream.replid))
+    };
     let mut gate = PromotionGate::Open;
     for (candidate, run_id) in failover.candidates() {
         match builder.link(candidate, run_id) {
             OrderLinkStatus::Ready { info, facts_at, .. }
-                if facts_at >= attempt.entered_at && info.replica_offset >= offset => {}
+                if facts_at >= attempt.entered_at && info.replica_offset >= offset && is_in_stream(&info) => {}
             OrderLinkStatus::Ready { reading: false, .. } => {
                 builder.act(Action::ReadInfo(candidate));
                 gate = PromotionGate::Wait;

@@ -38,6 +38,7 @@ impl Case {
             opened_at: Timestamp(0),
             twin: None,
             stage: FailoverStage::Promote,
+            check: Default::default(),
         });
         let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(FailoverAttempt {

@@ -74,6 +74,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
         stage: FailoverStage::Reconfigure {
             steps: [(first, ReconfStep::Waiting), (second, second_is)].into(),
         },
+        check: Default::default(),
     });
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {

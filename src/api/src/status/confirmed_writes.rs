@@ -1,0 +1,121 @@
+//! The protection of confirmed writes (`confirming-replicas`), as `status` shows it.
+
+use std::collections::BTreeMap;
+
+use cfgserver_failover::detection::Tally;
+use cfgserver_failover::planner::{FleetLookup as _, PlannerInput, awaited_confirmers};
+use cfgserver_model::text::{count, count_have};
+use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, Sighting};
+use serde::{Deserialize, Serialize};
+
+use super::findings::finding;
+use super::{Finding, StatusInput};
+
+/// The state of a group's `confirming-replicas`. Field names and meanings are a stable JSON interface.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ConfirmedWrites {
+    /// The setting.
+    pub asked: u32,
+    /// The number of replicas without which the primary refuses writes. With 0, no automatic failover replaces it.
+    pub in_force: u32,
+    /// The instances for which a failover would wait now, as `ip:port`.
+    pub awaited: Vec<String>,
+    /// Why the protection is lower than asked, or why a failover would wait; empty if neither is so.
+    pub degraded: String,
+}
+
+impl ConfirmedWrites {
+    /// Returns `None` for a group without the setting.
+    pub(super) fn of(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Self> {
+        let record = group.active_durability()?;
+        let input = PlannerInput {
+            group,
+            sightings: seen,
+            tally: &Tally::default(),
+            fleet: sources.state,
+            node: sources.node.id,
+            times: sources.times,
+        };
+        let awaited = Vec::from_iter(awaited_confirmers(&input, sources.now).iter().map(Address::to_string));
+        let asked = group.config.confirming_replicas;
+        let primary = seen.get(&group.primary).and_then(|seen| seen.last_info.as_ref());
+        let is_restarted = record
+            .process
+            .as_ref()
+            .zip(primary)
+            .is_some_and(|(known, info)| *known != info.run_id);
+        Some(Self {
+            asked,
+            in_force: record.required,
+            degraded: if is_restarted && !awaited.is_empty() {
+                format!(
+                    "the primary has restarted, and {} may have confirmed writes that no other instance has; cfgserver failover {} \
+                     --allow-old-data accepts their loss",
+                    awaited.join(", "),
+                    group.name
+                )
+            } else {
+                degraded(record, asked, &awaited)
+            },
+            awaited,
+        })
+    }
+}
+
+fn degraded(record: &Durability, asked: u32, awaited: &[String]) -> String {
+    let cause = match record.minimum {
+        _ if record.problem == Some(MinimumProblem::Denied) => "the primary denies CONFIG GET or CONFIG SET".to_owned(),
+        minimum if minimum > record.required => "the leader has yet to see the replicas catch up".to_owned(),
+        0 => "no replica acknowledges writes".to_owned(),
+        minimum => format!("the primary has only {}", count(minimum.into(), "replica")),
+    };
+    let lowered = (record.required < asked).then(|| {
+        format!(
+            "confirming-replicas is {asked}, but {} in force: {cause}",
+            record.required
+        )
+    });
+    let waits = match record.required {
+        0 => Some("no automatic failover".to_owned()),
+        _ if !awaited.is_empty() => Some(format!("a failover would wait for {}", awaited.join(", "))),
+        required if record.unidentified >= required => Some(
+            "a failover would wait for the primary: a replica or sync tool without a known address confirms writes"
+                .to_owned(),
+        ),
+        _ => None,
+    };
+    Vec::from_iter(lowered.into_iter().chain(waits)).join("; ")
+}
+
+/// Returns what limits the promises in this group, and need not be corrected.
+pub(super) fn notes(sources: &StatusInput<'_>, group: &Group) -> Vec<String> {
+    let Some(record) = group.active_durability() else {
+        return Vec::new();
+    };
+    let unsaved = (record.problem == Some(MinimumProblem::Unsaved)).then_some(
+        "CONFIG REWRITE fails on the primary: unless the instances run under cfgserver run, one that restarts during a partition can defeat \
+         confirming-replicas",
+    );
+    let is_remote = |address: &Address| sources.state.are_apart(group.primary, *address);
+    let remote = record.confirmers.keys().any(is_remote).then_some(
+        "replicas in another region confirm writes too: a failover waits if they are unreachable, or if only they have the last writes",
+    );
+    unsaved.into_iter().chain(remote).map(str::to_owned).collect()
+}
+
+/// Builds the finding for these groups, each with [`ConfirmedWrites::degraded`].
+pub(super) fn unprotected(groups: &[(&GroupName, String)]) -> Option<Finding> {
+    let text = match groups {
+        [(_, why)] => format!("has less protection of confirmed writes than asked: {why}"),
+        _ => "have less protection of confirmed writes than asked: cfgserver status GROUP".to_owned(),
+    };
+    let brief = |number| format!("{} less protection than asked", count_have(number, "group"));
+    finding(
+        "confirming-replicas",
+        "group",
+        groups.iter().map(|(name, _)| name),
+        text,
+        brief,
+    )
+}

@@ -1,0 +1,266 @@
+//! Fences an old primary that the leader may not reach: its replicas are disconnected, and without their acknowledgements it confirms no
+//! write, and soon accepts none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, CollectMap, Durability, DurabilityCheck, DurationMs, Failover, FailoverKind, InstanceInfo, Instant, Role,
+    WriteMinimum,
+};
+
+use super::upkeep::{is_due, order_with_backoff};
+use super::witnesses::{self, Unconfirmed, answer, possible_confirmers};
+use crate::planner::data::age::ROUNDING_MS;
+use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
+use crate::planner::state::FailoverAttempt;
+use crate::planner::{Action, Order};
+
+/// How long a primary may accept writes after the last acknowledgement. Redis counts the lag in whole seconds, checks it once a second,
+/// and its timer can be late: a second each.
+pub const LEASE_MS: DurationMs = (WriteMinimum::MAX_LAG_S as DurationMs + 3) * 1_000;
+/// How often the instances are read while the lease runs.
+const READ_MS: DurationMs = 500;
+/// Maximum age of the INFO on which a promotion rests.
+const FRESH_MS: DurationMs = 1_500;
+/// How long the candidate stays connected after the other replicas were told to disconnect, so that it ends with the most.
+const OTHERS_FIRST_MS: DurationMs = 200;
+/// How often replicas are read while they have yet to notice that the primary's process has ended.
+const NOTICE_MS: DurationMs = 100;
+
+pub(crate) enum Fencing {
+    /// The old primary accepts no more writes, and the candidate has every confirmed one.
+    Done,
+    Pending,
+    /// The candidate may lack a confirmed write.
+    Failed,
+}
+
+pub(super) fn unlinked_at(builder: &PlanBuilder<'_>, known: &BTreeMap<Address, Instant>) -> BTreeMap<Address, Instant> {
+    let since = |address: &Address| {
+        let (info, at) = builder.info(*address).filter(|_| builder.accepts_commands(*address))?;
+        if info.role == Role::Replica && (info.primary_link_up || info.sync_in_progress) {
+            return None;
+        }
+        // The link may have been up between two INFOs. Some releases restart this counter when the replica is repointed.
+        let down_ms = info
+            .primary_link_down_ms
+            .filter(|_| info.primary == Some(builder.group.primary));
+        let linked_at = down_ms.map(|ms| at.minus(ms + ROUNDING_MS / 2));
+        Some((
+            *address,
+            known
+                .get(address)
+                .copied()
+                .unwrap_or(at)
+                .max(linked_at.unwrap_or_default()),
+        ))
+    };
+    builder
+        .group
+        .replicas()
+        .filter_map(|(address, _)| since(address))
+        .collect_map()
+}
+
+/// Reads the replicas of a primary whose port is closed, so that its lease runs out during down-after, not after it.
+pub(crate) fn watch_links(builder: &mut PlanBuilder<'_>) {
+    let (Some(watch), Some(primary)) = (
+        builder.state.durability.as_deref(),
+        builder.sighting(builder.group.primary),
+    ) else {
+        return;
+    };
+    let is_linked = |(address, _): (&Address, _)| builder.sees_up(*address) && !watch.unlinked_at.contains_key(address);
+    if primary.refused && builder.now.since(primary.reply_at) < LEASE_MS && builder.group.replicas().any(is_linked) {
+        builder.refresh_info_since(builder.now.minus(NOTICE_MS - 1));
+        builder.wake_by(builder.now.plus(NOTICE_MS));
+    }
+}
+
+/// Disconnects the replicas, and checks the candidate again once their offsets are final.
+pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> Fencing {
+    let candidate = failover.candidate;
+    let is_needed =
+        failover.check != DurabilityCheck::Waived && candidate != failover.old_primary && !attempt.promote_sent;
+    let Some(record) = builder.group.active_durability().filter(|_| is_needed) else {
+        return Fencing::Done;
+    };
+    let checked = witnesses::check(builder, failover.check, candidate);
+    // Replicas that still stream are ahead of each other by turns. Disconnecting them in vain would stop a working primary.
+    if checked
+        .as_ref()
+        .is_err_and(|why| !matches!(why, Unconfirmed::Behind(_)))
+    {
+        return Fencing::Failed;
+    }
+    builder.wake_by(builder.now.plus(READ_MS));
+    let all = possible_confirmers(builder, record);
+    let (mut pending, mut unlinked) = (false, Vec::new());
+    for address in all.iter().copied().filter(|address| *address != candidate) {
+        let since = disconnect(builder, address);
+        pending |= since.is_none() && answer(builder, address).is_some();
+        unlinked.push(since);
+    }
+    if pending && !is_due(builder, attempt.entered_at.plus(OTHERS_FIRST_MS)) {
+        return Fencing::Pending;
+    }
+    let Some(own) = disconnect(builder, candidate) else {
+        return Fencing::Pending;
+    };
+    if checked.is_err() {
+        return Fencing::Failed;
+    }
+    unlinked.push(Some(own));
+    // A connected replica can still confirm writes, and so can be ahead of the candidate in a moment.
+    let is_settled = |address: &Address| {
+        let witness = witnesses::witness(builder, record, *address);
+        let has = witnesses::witness(builder, record, candidate).and_then(|own| own.offset);
+        witness.is_some_and(|witness| witness.vouches && witness.offset <= has)
+    };
+    let others = all.iter().filter(|address| **address != candidate).chain([&candidate]);
+    let unsettled = others
+        .zip(&unlinked)
+        .filter(|(address, since)| since.is_none() || !is_settled(address))
+        .count();
+    let are_all_disconnected = unlinked.iter().all(Option::is_some);
+    if !are_all_disconnected && unsettled + record.unidentified as usize >= record.required as usize {
+        return Fencing::Pending;
+    }
+    is_primary_fenced(builder, failover, record, &unlinked)
+}
+
+fn is_primary_fenced(
+    builder: &mut PlanBuilder<'_>,
+    failover: &Failover,
+    record: &Durability,
+    unlinked: &[Option<Instant>],
+) -> Fencing {
+    let primary = failover.old_primary;
+    let is_reachable = builder.accepts_commands(primary) && builder.is_connected(primary);
+    if is_reachable && let Some(info) = fresh_info(builder, primary) {
+        let has_replicas = info.acking_replicas.all > 0 || !info.replicas.is_empty() || !info.named_replicas.is_empty();
+        if info.role == Role::Replica || info.needs_replicas && !has_replicas {
+            return Fencing::Done;
+        }
+        if !info.needs_replicas {
+            order_with_backoff(
+                builder,
+                (primary, &info.run_id),
+                Order::Require {
+                    replicas: record.minimum.max(1),
+                },
+            );
+        }
+    }
+    let required = record
+        .required
+        .max(defects::is_on(Mutation::LonePrimaryReplaced).into());
+    if required == 0 {
+        return match failover.kind {
+            _ if is_reachable => Fencing::Pending,
+            FailoverKind::Emptied => Fencing::Failed,
+            // The primary's parent has reported that its process has ended, and waits.
+            _ => Fencing::Done,
+        };
+    }
+    let has_ended = |builder: &mut PlanBuilder<'_>, since: Instant| {
+        defects::is_on(Mutation::LeaseNotAwaited) || is_due(builder, since.plus(LEASE_MS))
+    };
+    let counting = unlinked
+        .iter()
+        .filter(|since| !since.is_some_and(|since| has_ended(builder, since)))
+        .count();
+    if counting + (record.unidentified as usize) < required as usize {
+        Fencing::Done
+    } else {
+        Fencing::Pending
+    }
+}
+
+/// Gives a primary a minimum before it steps down, which it would forget in a restart. Returns whether to wait for that.
+pub(crate) fn before_stepping_down(builder: &mut PlanBuilder<'_>, since: Instant, info: &InstanceInfo) -> bool {
+    let Some(record) = builder.group.active_durability() else {
+        return false;
+    };
+    let (primary, replicas) = (builder.group.primary, record.minimum.max(1));
+    let order = Order::Require { replicas };
+    if builder.order_in_flight(primary) {
+        return true;
+    }
+    let was_sent = matches!(
+        builder.last_order(primary, since, |last| *last == order),
+        LastOrderStatus::Ended(_)
+    );
+    if record.required > 0 || was_sent {
+        return false;
+    }
+    builder.order(primary, &info.run_id, order);
+    true
+}
+
+/// Disconnects every replica that answers, so that none resyncs from a primary that has lost its data.
+pub(crate) fn disconnect_all(builder: &mut PlanBuilder<'_>) {
+    let Some(record) = builder.group.active_durability() else {
+        return;
+    };
+    for address in possible_confirmers(builder, record) {
+        let info = answer(builder, address).filter(|info| {
+            is_attached(info)
+                && info.primary == Some(builder.group.primary)
+                && builder
+                    .group
+                    .members
+                    .get(&address)
+                    .is_some_and(|member| member.quarantine.is_none())
+        });
+        if let Some(info) = info {
+            order_with_backoff(builder, (address, &info.run_id), Order::Disconnect);
+        }
+    }
+}
+
+fn is_attached(info: &InstanceInfo) -> bool {
+    info.role == Role::Replica && !info.has_stepped_down() && !info.is_detached()
+}
+
+/// Disconnects a replica. Returns since when it has acknowledged nothing, once its order connection shows that: opening that connection
+/// has closed those on which an earlier order could still attach it again.
+fn disconnect(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Instant> {
+    builder
+        .group
+        .members
+        .get(&address)
+        .filter(|member| member.quarantine.is_none())?;
+    answer(builder, address)?;
+    let info = fresh_info(builder, address)?;
+    if defects::is_on(Mutation::ReplicasNotDisconnected) {
+        return Some(builder.attempt().entered_at);
+    }
+    if is_attached(&info) {
+        order_with_backoff(builder, (address, &info.run_id), Order::Disconnect);
+        return None;
+    }
+    builder.state.durability.as_ref()?.unlinked_at.get(&address).copied()
+}
+
+/// Returns the INFO on an instance's order connection, if it is recent and no order is pending. Otherwise asks for it.
+fn fresh_info(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Arc<InstanceInfo>> {
+    let (latest, _) = builder
+        .info(address)
+        .filter(|_| !builder.order_in_flight(address) && !builder.has_order_for(address))?;
+    let OrderLinkStatus::Ready {
+        info,
+        facts_at,
+        reading,
+    } = builder.link(address, &latest.run_id)
+    else {
+        return None;
+    };
+    let age_ms = builder.now.since(facts_at);
+    if !reading && age_ms >= READ_MS {
+        builder.act(Action::ReadInfo(address));
+    }
+    (age_ms < FRESH_MS).then_some(info)
+}

@@ -1,0 +1,354 @@
+//! Keeps the primary's `min-replicas-to-write` at the setting, or at the number of its replicas if that is less, and keeps the record true.
+//!
+//! What lowers the protection or adds a confirmer is committed first. What raises it, gives a confirmer up or accepts a new process is
+//! committed last, once enough replicas have passed the primary's offset of that moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, CollectMap, Durability, DurationMs, InstanceInfo, Instant, MinimumProblem, Role, RunId, WriteMinimum,
+};
+use cfgserver_state::Command;
+
+use super::DurabilityWatch;
+use super::witnesses::{answer, offset_in_stream};
+use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
+use crate::planner::sources::recorded_process;
+use crate::planner::state::OrderLinkState;
+use crate::planner::{Action, Order, OrderFailure};
+
+/// How often the primary is read. Writes pause for this long when its last replica dies.
+const POLL_MS: DurationMs = 1_000;
+/// The same while replicas attach to a new primary, which cannot be replaced until they count.
+const POLL_AFTER_SWITCH_MS: DurationMs = 100;
+const AFTER_SWITCH_MS: DurationMs = 3_000;
+/// Backoff before an order is repeated that failed, or that the instance refused.
+const RETRY_MS: DurationMs = 200;
+const RETRY_REFUSED_MS: DurationMs = 10_000;
+
+/// A record that becomes true once enough replicas have the writes so far.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Barrier {
+    goal: Durability,
+    since: Instant,
+    /// The primary's offset, and when it was read. It must be read after `since`, to include what former processes confirmed.
+    offset: Option<(u64, Instant)>,
+}
+
+/// Plans the next commit and orders. Called last, while no promotion is pending and the primary is not agreed to be down.
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
+    let Some(record) = builder.group.durability.as_deref().filter(|_| !builder.group.unproven) else {
+        return;
+    };
+    let mut next = record.clone();
+    clear_former_primaries(builder, &mut next);
+    if let Some(watch) = builder.state.durability.as_deref() {
+        add_confirmers(builder, &mut next);
+        if let Some(primary) = poll(builder, watch) {
+            follow_primary(builder, &primary, &mut next);
+            if next == *record {
+                enforce_minimum(builder, watch, &primary, &mut next);
+            }
+        }
+    }
+    if next != *record && !builder.has_proposal() {
+        let (group, on) = builder.target();
+        builder.propose(Command::Durability {
+            group,
+            on,
+            record: Box::new(next),
+        });
+    }
+}
+
+/// Adds the instances that the primary lists, and the members that answer, which may be pointed at it next.
+fn add_confirmers(builder: &PlanBuilder<'_>, next: &mut Durability) {
+    for address in present(builder) {
+        if !defects::is_on(Mutation::ConfirmerNotRecorded) {
+            next.confirmers.entry(address).or_default();
+        }
+    }
+}
+
+fn present(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
+    let group = builder.group;
+    let primary = builder
+        .info(group.primary)
+        .filter(|_| builder.is_connected(group.primary));
+    let listed = primary
+        .iter()
+        .flat_map(|(info, _)| &info.replicas)
+        .map(|line| line.address);
+    let answering = group
+        .replicas()
+        .filter(|(address, member)| member.quarantine.is_none() && builder.accepts_commands(**address));
+    let all = listed.chain(answering.map(|(address, _)| *address));
+    all.filter(|address| *address != group.primary).collect()
+}
+
+pub(super) fn present_at(
+    builder: &PlanBuilder<'_>,
+    record: &Durability,
+    known: &BTreeMap<Address, Instant>,
+) -> BTreeMap<Address, Instant> {
+    let present = present(builder);
+    let at = |address: &Address| known.get(address).copied().filter(|_| !present.contains(address));
+    record
+        .confirmers
+        .keys()
+        .map(|address| (*address, at(address).unwrap_or(builder.now)))
+        .collect_map()
+}
+
+/// Returns the last poll of the primary, unless the next one is due.
+fn poll(builder: &mut PlanBuilder<'_>, watch: &DurabilityWatch) -> Option<Arc<InstanceInfo>> {
+    let primary = builder.group.primary;
+    let run_id = recorded_process(builder, primary)
+        .filter(|_| builder.accepts_commands(primary) && !is_busy(builder, primary))?;
+    if let Some(OrderLinkState::Failed { at, .. }) = builder.state.links.get(&primary)
+        && !is_due(builder, at.plus(POLL_MS))
+    {
+        return None;
+    }
+    let OrderLinkStatus::Ready {
+        info,
+        facts_at,
+        reading: false,
+    } = builder.link(primary, &run_id)
+    else {
+        return None;
+    };
+    let is_new = builder
+        .state
+        .switch_known
+        .is_some_and(|(_, at)| builder.now.since(at) < AFTER_SWITCH_MS);
+    let is_attaching = is_new
+        && builder
+            .group
+            .durability
+            .as_ref()
+            .is_some_and(|record| record.required < builder.group.config.confirming_replicas);
+    let lacks_offset = watch.barrier.as_ref().is_some_and(|barrier| barrier.offset.is_none());
+    let due = facts_at.plus(if is_attaching { POLL_AFTER_SWITCH_MS } else { POLL_MS });
+    if info.write_minimum == WriteMinimum::NotRead || lacks_offset || is_due(builder, due) {
+        builder.act(Action::ReadInfo(primary));
+        return None;
+    }
+    last_poll(builder)
+}
+
+/// Returns the last reply on the primary's order connection, if that has its settings and shows a primary that serves.
+fn last_poll(builder: &PlanBuilder<'_>) -> Option<Arc<InstanceInfo>> {
+    let Some(OrderLinkState::Open { info, .. }) = builder.state.links.get(&builder.group.primary) else {
+        return None;
+    };
+    let is_usable = info.write_minimum != WriteMinimum::NotRead && info.role == Role::Primary && !info.loading;
+    is_usable.then(|| builder.input.with_resolved_names(info.clone()))
+}
+
+fn unidentified(primary: &InstanceInfo) -> u32 {
+    primary
+        .acking_replicas
+        .anonymous
+        .saturating_add(u32::try_from(primary.named_replicas.len()).unwrap_or(u32::MAX))
+}
+
+/// Makes the changes that must be committed before the primary gets another value.
+fn follow_primary(builder: &PlanBuilder<'_>, primary: &InstanceInfo, next: &mut Durability) {
+    let stream = primary.lineage.as_ref().map(|lineage| lineage.replid.clone());
+    if next.process.as_ref() != Some(&primary.run_id) || next.stream != stream {
+        (next.process, next.stream, next.required) = (Some(primary.run_id.clone()), stream, 0);
+    }
+    next.unidentified = next.unidentified.max(unidentified(primary));
+    let minimum = builder
+        .group
+        .config
+        .confirming_replicas
+        .min(primary.acking_replicas.all);
+    if minimum > next.minimum || !defects::is_on(Mutation::MinimumNeverLowered) {
+        next.minimum = minimum;
+    }
+    if primary.write_minimum == WriteMinimum::Unreadable {
+        (next.minimum, next.problem) = (0, Some(MinimumProblem::Denied));
+    }
+    if !defects::is_on(Mutation::LoweredWithoutCommit) {
+        next.required = next.required.min(next.minimum).min(primary.write_minimum.in_force());
+    }
+}
+
+fn has_minimum(primary: &InstanceInfo, replicas: u32) -> bool {
+    if replicas == 0 {
+        !primary.needs_replicas
+    } else {
+        primary.write_minimum.in_force() == replicas
+    }
+}
+
+/// Gives the primary the committed value, and passes the barrier once that is in force and saved.
+fn enforce_minimum(
+    builder: &mut PlanBuilder<'_>,
+    watch: &DurabilityWatch,
+    primary: &InstanceInfo,
+    next: &mut Durability,
+) {
+    let (address, replicas) = (builder.group.primary, next.minimum);
+    let result = last_result(builder, address, replicas);
+    if let Some(problem) = result.filter(|_| replicas > 0) {
+        next.problem = problem;
+    }
+    // A value that another leader or an operator has set may not be in the configuration file.
+    let may_be_unsaved = replicas > next.required && matches!(result, None | Some(Some(MinimumProblem::Denied)));
+    if !has_minimum(primary, replicas) || may_be_unsaved {
+        return require(builder, (address, &primary.run_id), replicas);
+    }
+    let Some(Barrier {
+        goal,
+        offset: Some((offset, read_at)),
+        ..
+    }) = &watch.barrier
+    else {
+        return;
+    };
+    let has_passed = |(address, process): (&Address, &Option<RunId>)| {
+        let info = answer(builder, *address).filter(|info| Some(&info.run_id) == process.as_ref())?;
+        (offset_in_stream(goal, &info)? >= *offset).then(|| info.run_id.clone())
+    };
+    let passed = BTreeSet::from_iter(goal.confirmers.iter().filter_map(has_passed));
+    if passed.len() >= goal.required as usize || defects::is_on(Mutation::TrustedTooEarly) {
+        *next = Durability {
+            problem: next.problem,
+            ..goal.clone()
+        };
+    } else {
+        builder.refresh_info_since(watch.polled_at.max(*read_at));
+    }
+}
+
+/// Returns the barrier for the record that the present observations would justify, if that differs from the committed one.
+pub(super) fn barrier(builder: &PlanBuilder<'_>, record: &Durability, watch: &DurabilityWatch) -> Option<Barrier> {
+    let is_in_force = |primary: &Arc<InstanceInfo>| record.minimum > 0 && has_minimum(primary, record.minimum);
+    let primary = last_poll(builder).filter(is_in_force)?;
+    let stays = |address: &Address| {
+        let absent_ms = watch.present_at.get(address).map_or(0, |at| builder.now.since(*at));
+        let is_ours =
+            builder.group.members.contains_key(address) || builder.input.fleet.joins_at(builder.group.id, *address);
+        absent_ms == 0
+            || is_ours
+                && builder
+                    .group
+                    .config
+                    .accept_loss_after_ms
+                    .is_none_or(|ms| absent_ms < ms)
+    };
+    let process = |(address, known): (&Address, &Option<RunId>)| {
+        let present = answer(builder, *address).map(|info| info.run_id.clone());
+        (*address, present.or_else(|| known.clone()))
+    };
+    let goal = Durability {
+        required: record.minimum,
+        confirmers: record
+            .confirmers
+            .iter()
+            .filter(|(address, _)| stays(address))
+            .map(process)
+            .collect_map(),
+        unidentified: unidentified(&primary),
+        ..record.clone()
+    };
+    if goal == *record {
+        return None;
+    }
+    let known = watch.barrier.clone().filter(|known| known.goal == goal);
+    let mut barrier = known.unwrap_or(Barrier {
+        goal,
+        since: builder.now,
+        offset: None,
+    });
+    if let Some(OrderLinkState::Open {
+        facts_at,
+        reading: false,
+        ..
+    }) = builder.state.links.get(&builder.group.primary)
+        && watch.polled_at >= barrier.since
+    {
+        barrier.offset.get_or_insert((primary.primary_offset, *facts_at));
+    }
+    Some(barrier)
+}
+
+/// Takes `min-replicas-to-write` from replicas, where it would stop writes after a promotion; without the setting, from the primary too.
+fn clear_former_primaries(builder: &mut PlanBuilder<'_>, next: &mut Durability) {
+    let group = builder.group;
+    // Failovers and repairs go by the last order to an instance.
+    let is_settled = |address: &&Address| group.failover.is_none() && !builder.state.wrong_since.contains_key(address);
+    for address in Vec::from_iter(group.members.keys().filter(is_settled).copied()) {
+        let Some((info, run_id)) = answer(builder, address).zip(recorded_process(builder, address)) else {
+            continue;
+        };
+        let is_cleared = if address == group.primary {
+            !group.manages_minimum()
+        } else {
+            info.role == Role::Replica
+        };
+        if !is_cleared {
+            continue;
+        }
+        if !next.configured.contains(&address) {
+            next.configured
+                .extend((info.needs_replicas && group.manages_minimum()).then_some(address));
+        } else if !info.needs_replicas && last_result(builder, address, 0).is_some() {
+            next.configured.remove(&address);
+        } else {
+            require(builder, (address, &run_id), 0);
+        }
+    }
+}
+
+/// Returns how the last order to an instance ended, if it required so many replicas and got a reply.
+fn last_result(builder: &PlanBuilder<'_>, address: Address, replicas: u32) -> Option<Option<MinimumProblem>> {
+    let LastOrderStatus::Ended(last) =
+        builder.last_order(address, Instant(0), |order| *order == Order::Require { replicas })
+    else {
+        return None;
+    };
+    match last.answer.as_ref()? {
+        Ok(_) => Some(None),
+        Err(OrderFailure::Unsaved) => Some(Some(MinimumProblem::Unsaved)),
+        Err(OrderFailure::Refused(_)) => Some(Some(MinimumProblem::Denied)),
+        Err(_) => None,
+    }
+}
+
+fn require(builder: &mut PlanBuilder<'_>, instance: (Address, &RunId), replicas: u32) {
+    order_with_backoff(builder, instance, Order::Require { replicas });
+}
+
+/// Sends an order, unless the instance has another one pending or has just had this one.
+pub(super) fn order_with_backoff(builder: &mut PlanBuilder<'_>, (address, run_id): (Address, &RunId), order: Order) {
+    if let LastOrderStatus::Ended(last) = builder.last_order(address, Instant(0), |last| *last == order) {
+        let is_refused = matches!(last.answer, Some(Err(OrderFailure::Refused(_))));
+        if !is_due(
+            builder,
+            last.at.plus(if is_refused { RETRY_REFUSED_MS } else { RETRY_MS }),
+        ) {
+            return;
+        }
+    }
+    if !is_busy(builder, address) && matches!(builder.link(address, run_id), OrderLinkStatus::Ready { .. }) {
+        builder.order(address, run_id, order);
+    }
+}
+
+fn is_busy(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    builder.order_in_flight(address) || builder.has_order_for(address)
+}
+
+/// Whether this time has come. Otherwise the group is planned again then.
+pub(super) fn is_due(builder: &mut PlanBuilder<'_>, at: Instant) -> bool {
+    if builder.now < at {
+        builder.wake_by(at);
+    }
+    builder.now >= at
+}

@@ -1,0 +1,300 @@
+//! Decides whether a candidate has every confirmed write. Each such write is on `required` confirmers. So the candidate has it, unless
+//! that many are ahead of it or cannot show what they confirmed.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, Durability, DurabilityCheck, DurationMs, InstanceInfo, Instant, ReplicationPosition, Role,
+};
+
+use super::upkeep::is_due;
+use crate::planner::data::freshness::has_replicated;
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::returned_primary::InitialData;
+use crate::planner::{PlannerInput, PlannerState, SelectionPurpose};
+
+/// An instance that has left a PING unanswered for this long is no witness, whatever down-after is.
+const SILENT_MS: DurationMs = 5_000;
+
+/// Why a candidate may lack a confirmed write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unconfirmed {
+    /// No protection is in force.
+    Unprotected,
+    /// These instances may have confirmed writes, and do not answer.
+    Absent(Vec<Address>),
+    /// This instance answers, but no longer shows what it has confirmed.
+    Restarted(Address),
+    /// Replicas without a usable address may have confirmed writes.
+    Unidentified,
+    /// This instance has later writes.
+    Behind(Address),
+}
+
+impl fmt::Display for Unconfirmed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unprotected => f.write_str(
+                "waiting for the primary, which was writing without a confirming replica and may still do so",
+            ),
+            Self::Absent(all) => {
+                let all = Vec::from_iter(all.iter().map(Address::to_string)).join(", ");
+                write!(
+                    f,
+                    "waiting for {all}, which may have confirmed writes that this replica lacks"
+                )
+            }
+            Self::Restarted(address) => write!(
+                f,
+                "waiting for the primary: {address} has restarted or resynced, and may have lost writes that it confirmed"
+            ),
+            Self::Unidentified => f.write_str(
+                "waiting for the primary: a replica or sync tool without a known address may have confirmed writes",
+            ),
+            Self::Behind(address) => write!(f, "lacks writes that {address} may have confirmed"),
+        }
+    }
+}
+
+/// What an instance shows about the primary's stream.
+#[derive(Clone, Copy)]
+pub(super) struct Witness {
+    /// How much of the stream it has; `None` for data of unknown age, as from an append-only file.
+    pub(super) offset: Option<u64>,
+    /// The instance still has all that it has confirmed.
+    pub(super) vouches: bool,
+}
+
+/// Returns the latest INFO of an instance that answers and is not loading.
+pub(super) fn answer(builder: &PlanBuilder<'_>, address: Address) -> Option<Arc<InstanceInfo>> {
+    let is_silent = builder
+        .sighting(address)?
+        .ping_sent_at
+        .is_some_and(|at| builder.now.since(at) > SILENT_MS);
+    let is_connected = builder.is_connected(address) || builder.state.link_is_open(address);
+    let (info, _) = builder
+        .info(address)
+        .filter(|_| builder.accepts_commands(address) && is_connected && !is_silent)?;
+    (!info.loading).then_some(info)
+}
+
+fn in_stream(record: &Durability, position: Option<ReplicationPosition>) -> Option<u64> {
+    position
+        .filter(|at| Some(&at.replid) == record.stream.as_ref())
+        .map(|at| at.offset)
+}
+
+/// Returns how much of the primary's stream an instance has, if that is its present stream.
+pub(super) fn offset_in_stream(record: &Durability, info: &InstanceInfo) -> Option<u64> {
+    // A full resync that broke off can leave the old offset without the data.
+    let is_flushed = info.keys == 0 && info.data_offset() != info.offset();
+    in_stream(record, info.position()).filter(|_| !is_flushed)
+}
+
+pub(super) fn witness(builder: &PlanBuilder<'_>, record: &Durability, address: Address) -> Option<Witness> {
+    let info = answer(builder, address)?;
+    // A replica that was given up has confirmed nothing, except as the process that is back now.
+    let is_recorded = record
+        .confirmers
+        .get(&address)
+        .is_none_or(|process| process.as_ref() == Some(&info.run_id));
+    let is_recorded = is_recorded || defects::is_on(Mutation::RestartedConfirmerVouches);
+    if let Some(offset) = offset_in_stream(record, &info) {
+        return Some(Witness {
+            offset: Some(offset),
+            vouches: is_recorded,
+        });
+    }
+    let is_earlier = in_stream(record, info.position()).is_none()
+        && info
+            .lineage
+            .as_ref()
+            .is_some_and(|its| is_earlier_stream(builder, record, &its.replid));
+    // A sync with another process of the primary has replaced what it had.
+    let is_replaced = has_replicated(&info) && !is_earlier;
+    let has_loaded_earlier = info
+        .fork_position()
+        .is_some_and(|fork| is_earlier_stream(builder, record, &fork.replid));
+    let has_none = is_recorded || is_replaced || is_earlier || has_loaded_earlier || info.keys == 0;
+    Some(Witness {
+        offset: in_stream(record, info.fork_position()).or(has_none.then_some(0)),
+        vouches: is_recorded && !is_replaced,
+    })
+}
+
+fn is_earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<str>) -> bool {
+    let lineage = builder
+        .group
+        .primary_lineage()
+        .filter(|lineage| Some(&lineage.replid) == record.stream.as_ref());
+    lineage.is_some_and(|lineage| lineage.replid2.as_ref() == Some(replid)) || builder.group.histories.contains(replid)
+}
+
+/// Returns the instances whose acknowledgements may count for the primary: the confirmers, and any other replica that answers.
+pub(super) fn possible_confirmers(builder: &PlanBuilder<'_>, record: &Durability) -> BTreeSet<Address> {
+    let others = builder.group.replicas().filter(|(address, member)| {
+        let points_at_primary =
+            |info: Arc<InstanceInfo>| info.primary == Some(builder.group.primary) || info.has_stepped_down();
+        // Until the first barrier, the writes from before a switch may be on the former primary alone.
+        let may_have_writes = record.required == 0 || answer(builder, **address).is_some_and(points_at_primary);
+        member.quarantine.is_none() && may_have_writes
+    });
+    // A restarted primary has replicas before its process is on record.
+    let primary = answer(builder, builder.group.primary).filter(|info| record.process.as_ref() != Some(&info.run_id));
+    let listed = primary.iter().flat_map(|info| &info.replicas).map(|line| line.address);
+    let is_counted =
+        |address: &&Address| !defects::is_on(Mutation::AbsentConfirmerIgnored) || answer(builder, **address).is_some();
+    record
+        .confirmers
+        .keys()
+        .filter(is_counted)
+        .chain(others.map(|(address, _)| address))
+        .copied()
+        .chain(listed.filter(|_| !defects::is_on(Mutation::ConfirmerNotRecorded)))
+        .collect()
+}
+
+/// Returns the INFO of a recorded primary that answers as a replica, and so takes no writes.
+fn demoted_primary(builder: &PlanBuilder<'_>) -> Option<Arc<InstanceInfo>> {
+    let (info, _) = builder
+        .info(builder.group.primary)
+        .filter(|_| builder.is_connected(builder.group.primary))?;
+    (info.role == Role::Replica && !info.loading).then_some(info)
+}
+
+/// Returns what a failover for this purpose has to show.
+pub(crate) fn check_for(builder: &PlanBuilder<'_>, purpose: SelectionPurpose) -> DurabilityCheck {
+    match purpose {
+        _ if !builder.group.manages_minimum() => DurabilityCheck::default(),
+        // An operator who gives up a region accepts the loss of what only that region has.
+        _ if builder.input.is_taken_over() => DurabilityCheck::Waived,
+        SelectionPurpose::Outage if demoted_primary(builder).is_some_and(|info| info.keys == 0) => {
+            DurabilityCheck::Surviving
+        }
+        SelectionPurpose::Outage | SelectionPurpose::Forced => DurabilityCheck::All,
+        // A restarted primary that shows no position may have every write itself.
+        SelectionPurpose::Returned { .. } | SelectionPurpose::Emptied => match &builder.state.suspect_primary {
+            Some(suspect) if suspect.began_with == InitialData::Unknown => DurabilityCheck::All,
+            _ => DurabilityCheck::Surviving,
+        },
+        // The primary itself has every write, and hands them over.
+        SelectionPurpose::Standby
+        | SelectionPurpose::Planned
+        | SelectionPurpose::Coordinated
+        | SelectionPurpose::Twin => DurabilityCheck::Waived,
+        SelectionPurpose::OldData | SelectionPurpose::Override => DurabilityCheck::Waived,
+    }
+}
+
+/// Checks that the promotion of `candidate` loses no confirmed write.
+pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate: Address) -> Result<(), Unconfirmed> {
+    let Some(record) = builder
+        .group
+        .active_durability()
+        .filter(|_| check != DurabilityCheck::Waived)
+    else {
+        return Ok(());
+    };
+    let own = witness(builder, record, candidate)
+        .and_then(|witness| witness.offset)
+        .unwrap_or_default();
+    let (mut absent, mut restarted, mut ahead, mut undated) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for address in possible_confirmers(builder, record) {
+        match witness(builder, record, address) {
+            None => absent.push(address),
+            Some(Witness { offset: None, .. }) => undated.push(address),
+            Some(Witness { offset, .. }) if offset > Some(own) && !defects::is_on(Mutation::LaggingCandidate) => {
+                ahead.push(address)
+            }
+            Some(Witness { vouches: false, .. }) => restarted.push(address),
+            Some(_) => {}
+        }
+    }
+    let unknown = absent.len() + undated.len() + record.unidentified as usize;
+    let is_fenced = demoted_primary(builder).is_some() || defects::is_on(Mutation::LonePrimaryReplaced);
+    let required = record.required.max(is_fenced.into()) as usize;
+    // What a restarted replica has lost together with the primary, no wait brings back.
+    let has_all_left = check == DurabilityCheck::Surviving && unknown + ahead.len() == 0;
+    if unknown + ahead.len() + restarted.len() < required || has_all_left {
+        return Ok(());
+    }
+    Err(if required == 0 && check == DurabilityCheck::All {
+        Unconfirmed::Unprotected
+    } else if !absent.is_empty() {
+        Unconfirmed::Absent(absent)
+    } else if let Some(address) = ahead.first() {
+        Unconfirmed::Behind(*address)
+    } else {
+        undated
+            .iter()
+            .chain(&restarted)
+            .next()
+            .map_or(Unconfirmed::Unidentified, |address| Unconfirmed::Restarted(*address))
+    })
+}
+
+/// Whether a replica still has writes that it may have confirmed to a process of the primary other than this one.
+pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> bool {
+    let record = builder
+        .group
+        .active_durability()
+        .filter(|record| record.process.as_ref() != Some(&primary.run_id));
+    record.is_some_and(|record| {
+        let mut witnesses = record
+            .confirmers
+            .keys()
+            .filter_map(|address| witness(builder, record, *address));
+        witnesses.any(|witness| witness.vouches && witness.offset > Some(0))
+    })
+}
+
+/// Whether the recorded primary may have been replaced after the backup from which the nodes were restored. That takes a fence, so one
+/// that accepts writes was not. Members that cannot rule it out are given up like any confirmer.
+pub(crate) fn may_be_replaced(builder: &mut PlanBuilder<'_>, primary: &InstanceInfo) -> bool {
+    let group = builder.group;
+    let Some(record) = group.active_durability().filter(|_| group.unproven) else {
+        return false;
+    };
+    let has_enough = !primary.needs_replicas || primary.acking_replicas.all >= group.config.confirming_replicas;
+    let may_have_gone_on = |info: Arc<InstanceInfo>| {
+        let streams = [group.primary_lineage(), primary.lineage.as_ref()];
+        let is_known = info.lineage.as_ref().is_some_and(|its| {
+            streams.iter().flatten().any(|known| known.replid == its.replid)
+                || is_earlier_stream(builder, record, &its.replid)
+        });
+        (info.keys > 0 || info.needs_replicas) && !is_known
+    };
+    let mut members = group.replicas().filter(|(_, member)| member.quarantine.is_none());
+    if primary.role == Role::Primary && has_enough
+        || !members.any(|(address, _)| answer(builder, *address).is_none_or(may_have_gone_on))
+    {
+        return false;
+    }
+    let until = group
+        .config
+        .accept_loss_after_ms
+        .map(|ms| builder.state.took_over_at.plus(ms));
+    !until.is_some_and(|until| is_due(builder, until))
+}
+
+/// Returns the confirmers that a failover would wait for, if the primary failed now. Empty if enough of the others can show
+/// what they have confirmed.
+pub fn awaited_confirmers(input: &PlannerInput<'_>, now: Instant) -> Vec<Address> {
+    let Some(record) = input.group.active_durability() else {
+        return Vec::new();
+    };
+    let state = PlannerState::new(now);
+    let builder = PlanBuilder::new(input, &state, now);
+    let absent = Vec::from_iter(
+        record
+            .confirmers
+            .keys()
+            .copied()
+            .filter(|address| witness(&builder, record, *address).is_none_or(|witness| !witness.vouches)),
+    );
+    let is_enough = absent.len() + (record.unidentified as usize) < record.required as usize;
+    if is_enough { Vec::new() } else { absent }
+}

@@ -1,0 +1,145 @@
+//! Keeps the [`Durability`] record in step with a group's settings and its primary, and rejects what cannot keep its promises.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Durability, Group, GroupMode};
+
+use crate::apply::ApplyContext;
+use crate::{Rejection, State};
+
+/// Feature level from which nodes know `confirming-replicas`.
+pub(super) const DURABILITY_LEVEL: u32 = 9;
+
+const TURN_OFF_FIRST: &str = "set confirming-replicas to 0 first, and give the leader a second to reset the primary";
+
+const MANAGED_REDIS_SETTINGS: [&str; 2] = ["min-replicas-to-write", "min-replicas-max-lag"];
+
+pub(super) fn put(mut group: Group, change: &mut ApplyContext<'_>, record: &Durability) {
+    group.durability = Some(Arc::new(record.clone()));
+    change.put(group);
+}
+
+/// Starts, limits or ends the record according to the setting. Called whenever a group is stored.
+pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
+    let wanted = group.config.confirming_replicas;
+    if wanted == 0 && group.durability.is_none() {
+        return;
+    }
+    if wanted > 0 && (group.durability.is_none() || !before.is_some_and(Group::manages_minimum)) {
+        assume_nothing(group);
+    }
+    let mut record = group.durability.as_deref().cloned().unwrap_or_default();
+    record.configured.retain(|address| group.members.contains_key(address));
+    if wanted == 0 {
+        record = Durability {
+            configured: record.configured,
+            ..Durability::default()
+        };
+    } else {
+        record.configured.insert(group.primary);
+        record.confirmers.remove(&group.primary);
+        record.required = record.required.min(wanted);
+    }
+    if group.durability.as_deref() != Some(&record) {
+        group.durability = (!record.configured.is_empty()).then(|| Arc::new(record));
+    }
+}
+
+/// Restarts the record when nothing is known about who replicates from the primary: any member may.
+pub(super) fn assume_nothing(group: &mut Group) {
+    let members = Vec::from_iter(group.members.keys().copied());
+    restart(group, members);
+}
+
+/// Restarts the record for the group's present primary, with no protection in force. `also` may confirm writes besides those on record.
+pub(super) fn restart(group: &mut Group, also: impl IntoIterator<Item = Address>) {
+    if !group.manages_minimum() {
+        return;
+    }
+    let known = group.durability.as_deref().cloned().unwrap_or_default();
+    let confirmers = known.confirmers.into_keys().chain(also);
+    let mut record = Durability {
+        process: group.primary_member().and_then(|member| member.run_id.clone()),
+        stream: group.primary_lineage().map(|lineage| lineage.replid.clone()),
+        configured: known.configured,
+        ..Durability::default()
+    };
+    record.confirmers.extend(
+        confirmers
+            .filter(|address| *address != group.primary)
+            .map(|address| (address, None)),
+    );
+    group.durability = Some(Arc::new(record));
+}
+
+/// Moves the entries of members whose addresses change. An instance that is forgotten keeps its entry: it may still confirm writes.
+pub(super) fn readdress(group: &mut Group, moved: impl Fn(Address) -> Option<Address>) {
+    let Some(record) = group.durability.as_mut().map(Arc::make_mut) else {
+        return;
+    };
+    record.configured = BTreeSet::from_iter(record.configured.iter().filter_map(|address| moved(*address)));
+    for (address, process) in std::mem::take(&mut record.confirmers) {
+        let entry = record.confirmers.entry(moved(address).unwrap_or(address));
+        // One process cannot answer for two instances.
+        entry
+            .and_modify(|known| _ = known.take_if(|known| Some(&*known) != process.as_ref()))
+            .or_insert(process);
+    }
+}
+
+/// Rejects the first of these groups whose `confirming-replicas` cannot keep its promises.
+pub(super) fn check<'a>(state: &State, groups: impl Iterator<Item = &'a Arc<Group>>) -> Result<(), Rejection> {
+    for group in groups.filter(|group| holds_minimum(group)) {
+        if let Some(why) = conflict(state, group) {
+            return Err(Rejection::Conflict(
+                format!("group {}: confirming-replicas {why}", group.name).into(),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the leader manages the primary's `min-replicas-to-write`, or is about to reset it.
+fn holds_minimum(group: &Group) -> bool {
+    let is_configured = group
+        .durability
+        .as_ref()
+        .is_some_and(|record| record.configured.contains(&group.primary));
+    group.manages_minimum() || is_configured && group.outage.is_none() && !group.unproven
+}
+
+fn conflict(state: &State, group: &Group) -> Option<String> {
+    if group.config.mode == GroupMode::Observe {
+        return Some(format!(
+            "needs mode manage, because the leader must reconfigure the instances: {TURN_OFF_FIRST}"
+        ));
+    }
+    if !group.manages_minimum() {
+        return None;
+    }
+    if let Some((joined, _)) = state.joined_of(&group.name) {
+        return Some(format!(
+            "does not work in the joined pools {joined}: their relay would confirm writes like a replica"
+        ));
+    }
+    let desired = state.desired_redis_settings(group);
+    let (name, (_, source)) = MANAGED_REDIS_SETTINGS
+        .iter()
+        .find_map(|name| desired.get_key_value(name))?;
+    Some(format!(
+        "manages {name} itself: remove it from the fleet file's [redis] ({source})"
+    ))
+}
+
+/// Rejects the removal of a group whose primary would keep a `min-replicas-to-write` that no node lowers any more.
+pub(super) fn check_removal(group: &Group) -> Result<(), Rejection> {
+    if !holds_minimum(group) {
+        return Ok(());
+    }
+    let why = format!(
+        "group {}: its primary would keep min-replicas-to-write, and refuse writes without replicas: {TURN_OFF_FIRST}",
+        group.name
+    );
+    Err(Rejection::Conflict(why.into()))
+}

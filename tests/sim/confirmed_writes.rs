@@ -1,0 +1,44 @@
+//! The simulator of confirmed writes: one group with `confirming-replicas`, whose clients follow each write with `WAIT`, under partitions,
+//! crashes, leader changes, late orders, switchovers, drains and restores.
+
+use crate::faults::CONFIRMED_WRITES_KINDS;
+use crate::groups;
+use crate::invariants::Invariants;
+use crate::runner::Simulator;
+use crate::settings::Settings;
+use crate::world::Simulation;
+
+pub(crate) const SIMULATOR: Simulator = Simulator {
+    name: "confirmed_writes",
+    command: "scripts/sim --confirmed-writes",
+    regression_seeds: &[
+        128, 223, 910, 1107, 1174, 1315, 1396, 2118, 2376, 2824, 2931, 3150, 3180,
+    ],
+    seeds: 100,
+    goals,
+    rare_goals: &[],
+    long_sweep: 20_000,
+    run: |seed, story| groups::run(Simulation::new(seed, Settings::draw_for_confirmed_writes, story)),
+};
+
+fn goals() -> Vec<&'static str> {
+    let situations = [
+        "commit: open, automatic",
+        "commit: open, coordinated",
+        "commit: open, emptied",
+        "fault: order delivered late",
+        "order: disconnect",
+        "order: require no replica",
+        "order: require replicas",
+        "run: starts a primary",
+    ];
+    let faults = CONFIRMED_WRITES_KINDS.iter().map(|(_, name)| *name);
+    let mut goals = Vec::from_iter(
+        faults
+            .chain(situations)
+            .chain(Invariants::about_confirmed_writes().names()),
+    );
+    goals.sort_unstable();
+    goals.dedup();
+    goals
+}

@@ -1,0 +1,113 @@
+//! A write that `WAIT` has confirmed survives every failover that no operator has told to accept old data.
+//!
+//! The ledger is the clients'. A write leaves it only when no instance has it any more, or when the primary itself comes back without it
+//! and goes on: that is the race of a restart, which no failover has caused.
+
+use cfgserver_state::Command;
+
+use super::exemptions::Exemption;
+use super::one_writer::{Succession, the_group};
+use super::{Invariant, Scene};
+use crate::fact::Fact;
+use crate::redis::{Index, Position};
+
+#[derive(Default)]
+pub(super) struct Confirmed {
+    succession: Succession,
+    /// The confirmed writes, with when each was confirmed.
+    writes: Vec<(Position, u64)>,
+    /// The writes that a restarted primary lacked when it went on. Whichever history wins, confirmed writes are lost.
+    contested: Vec<Position>,
+}
+
+impl Confirmed {
+    fn require_all(&self, scene: &dyn Scene, primary: Index) -> Result<(), String> {
+        let fleet = scene.fleet();
+        let exists = |write: Position| (0..fleet.servers.len()).any(|who| fleet.has_write(who, write));
+        let mut lost = self
+            .writes
+            .iter()
+            .filter(|(write, _)| !fleet.has_write(primary, *write) && exists(*write));
+        let Some((write, at)) = lost.next() else {
+            return Ok(());
+        };
+        if Exemption::Race.applies(
+            scene,
+            self.contested.iter().any(|write| fleet.has_write(primary, *write)),
+        ) {
+            return Ok(());
+        }
+        let (name, ago) = (&fleet.servers[primary].name, scene.now() - at);
+        Err(format!(
+            "{name} lacks {write:?}, which was confirmed {ago} ms ago, and {} more",
+            lost.count()
+        ))
+    }
+}
+
+impl Invariant for Confirmed {
+    fn name(&self) -> &'static str {
+        "confirmed writes survive"
+    }
+
+    fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        let fleet = scene.fleet();
+        if self.succession.observe(scene, fact) {
+            self.writes.clear();
+        }
+        let wanted = the_group(&scene.state()).config.confirming_replicas;
+        match fact {
+            Fact::WriteConfirmed {
+                server,
+                write,
+                replicas,
+            } if *replicas == wanted && self.succession.is_promised(*server) => {
+                // Nothing shows which of the writes that the restarted primary lacks were confirmed.
+                let has_more =
+                    |who: Index| !fleet.servers[who].is_primary() && fleet.missed_writes(*server, who).is_some();
+                let is_restarted = self.succession.is_restarted_primary(scene, *server);
+                if Exemption::Race.applies(scene, is_restarted && (0..fleet.servers.len()).any(has_more)) {
+                    return Ok(());
+                }
+                self.writes.push((*write, scene.now()));
+                match self.succession.successor_of(*server) {
+                    Some(successor) => self.require_all(scene, successor),
+                    None => Ok(()),
+                }
+            }
+            Fact::WriteAccepted { server } if self.succession.is_restarted_primary(scene, *server) => {
+                let lacked = self
+                    .writes
+                    .extract_if(.., |(write, _)| !fleet.has_write(*server, *write));
+                let known = self.contested.len();
+                self.contested.extend(lacked.map(|(write, _)| write));
+                Exemption::Race.applies(scene, self.contested.len() > known);
+                Ok(())
+            }
+            Fact::Committed {
+                command, before, after, ..
+            } if before.groups().next().is_some()
+                && the_group(before).config_epoch != the_group(after).config_epoch =>
+            {
+                let (Command::CompletePromotion { proof, .. } | Command::Adopt { proof, .. }) = command.as_ref() else {
+                    return Ok(());
+                };
+                // A candidate that has ended since its promotion is judged when it is back.
+                let mut servers = fleet.servers.iter();
+                let Some(primary) = servers.position(|server| server.running && server.run_id() == proof.run_id) else {
+                    return Ok(());
+                };
+                if !self.succession.was_last_promised() {
+                    self.writes.clear();
+                    return Ok(());
+                }
+                scene.judges(self.name());
+                self.require_all(scene, primary)?;
+                self.writes.retain(|(write, _)| fleet.has_write(primary, *write));
+                self.contested.clear();
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}

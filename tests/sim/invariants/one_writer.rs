@@ -1,0 +1,137 @@
+//! A former primary accepts no write once its successor has accepted one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::Group;
+use cfgserver_state::{Command, CommandOutcome, State};
+
+use super::{Invariant, Scene};
+use crate::fact::Fact;
+use crate::redis::{Index, Replica};
+
+/// The only group of these worlds.
+pub(super) fn the_group(state: &State) -> Arc<Group> {
+    state.groups().next().unwrap().clone()
+}
+
+/// The primaries that lookups have named, and whether the promises applied to each change.
+#[derive(Default)]
+pub(super) struct Succession {
+    /// The instance that lookups named last.
+    primary: Option<Index>,
+    /// Former primaries that were replaced without the promises.
+    unpromised: Vec<Index>,
+    wanted: u32,
+    /// Whether the setting was on when the last failover began, and has not changed since.
+    is_last_promised: bool,
+    /// When each instance last streamed from the primary.
+    streamed_at: BTreeMap<Index, u64>,
+}
+
+impl Succession {
+    /// Returns whether the promises about earlier writes have ended, because the setting has changed or their exception has occurred.
+    pub(super) fn observe(&mut self, scene: &dyn Scene, fact: &Fact) -> bool {
+        let (group, fleet) = (the_group(&scene.state()), scene.fleet());
+        let has_changed = std::mem::replace(&mut self.wanted, group.config.confirming_replicas) != self.wanted;
+        self.is_last_promised &= !has_changed;
+        if let Fact::Committed {
+            command,
+            outcome: CommandOutcome::Done { .. },
+            ..
+        } = fact
+            && let Command::OpenFailover { .. } | Command::Adopt { .. } = command.as_ref()
+        {
+            self.is_last_promised = self.wanted > 0;
+        }
+        let has_exception = self.observe_returns(scene, &group);
+        if let Some(primary) = fleet.member(&group, group.primary).filter(|_| !group.unproven)
+            && self.primary != Some(primary)
+        {
+            let former = self.primary.replace(primary);
+            self.unpromised.extend(former.filter(|_| !self.is_last_promised));
+            self.unpromised.retain(|who| *who != primary);
+        }
+        has_changed || has_exception
+    }
+
+    /// The exception of the promises: a replica that was given up returns to a primary behind a partition.
+    fn observe_returns(&mut self, scene: &dyn Scene, group: &Group) -> bool {
+        let (fleet, now) = (scene.fleet(), scene.now());
+        let mut has_exception = false;
+        for (who, server) in fleet.servers.iter().enumerate() {
+            let Replica::Up { from, stalled: None } = server.replica else {
+                self.streamed_at.entry(who).or_insert(now);
+                continue;
+            };
+            let away_ms = now - self.streamed_at.insert(who, now).unwrap_or(now);
+            let was_given_up = group.config.accept_loss_after_ms.is_some_and(|ms| away_ms >= ms);
+            let answers = |node| scene.received(node, group.id, fleet.servers[from].address).is_answering;
+            if was_given_up && super::leader(scene).is_none_or(|leader| !answers(leader)) {
+                scene.judges("exception: a replica that was given up returns unseen");
+                has_exception = true;
+                self.unpromised.push(from);
+            }
+        }
+        has_exception
+    }
+
+    pub(super) fn is_promised(&self, server: Index) -> bool {
+        !self.unpromised.contains(&server)
+    }
+
+    pub(super) fn was_last_promised(&self) -> bool {
+        self.is_last_promised
+    }
+
+    /// Returns the present primary, if `server` is a former one.
+    pub(super) fn successor_of(&self, server: Index) -> Option<Index> {
+        self.primary.filter(|who| *who != server)
+    }
+
+    /// Whether this is the primary, but not the process that was promoted.
+    pub(super) fn is_restarted_primary(&self, scene: &dyn Scene, server: Index) -> bool {
+        let instance = &scene.fleet().servers[server];
+        self.successor_of(server).is_none() && instance.starts > 1 && !instance.was_in_sync
+    }
+}
+
+#[derive(Default)]
+pub(super) struct OneWriter {
+    succession: Succession,
+    /// The instance that accepted the last write, among those that were the primary then.
+    writer: Option<Index>,
+}
+
+impl Invariant for OneWriter {
+    fn name(&self) -> &'static str {
+        "one primary takes writes"
+    }
+
+    fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        self.succession.observe(scene, fact);
+        let Fact::WriteAccepted { server } = *fact else {
+            return Ok(());
+        };
+        if self.succession.successor_of(server).is_none() {
+            if self.writer.replace(server).is_some_and(|former| former != server) {
+                scene.judges(self.name());
+            }
+            return Ok(());
+        }
+        match self
+            .writer
+            .filter(|writer| *writer != server && self.succession.is_promised(server))
+        {
+            None => Ok(()),
+            Some(writer) => {
+                let name = |who: Index| &scene.fleet().servers[who].name;
+                Err(format!(
+                    "{} accepts a write after its successor {} has",
+                    name(server),
+                    name(writer)
+                ))
+            }
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! A primary keeps taking writes without its replicas, and a healthy group without its nodes. When the faults are over, the primary
+//! requires as many replicas as were asked for and exist, and no other instance requires any.
+
+use cfgserver_model::{Group, Term};
+
+use super::exemptions::Exemption;
+use super::one_writer::the_group;
+use super::{Invariant, Scene, leader, nodes};
+use crate::fact::Fact;
+use crate::redis::{Index, Server};
+
+/// The longest pause of writes when a replica is lost, as the manual states it.
+const PAUSE_MS: u64 = 2_000;
+
+#[derive(Default)]
+pub(super) struct Writable {
+    /// Since when a process has refused every write, although one leader has reached it all the time.
+    refusing: Option<((Index, u32, Option<Term>), u64)>,
+    /// The last refusal.
+    refused_at: u64,
+}
+
+/// Whether the primary has restarted with less data, and a replica has restarted too, or was retired, so that none may be able to show that it has every
+/// confirmed write. The manual leaves this to an operator.
+pub(super) fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> bool {
+    let fleet = scene.fleet();
+    let instance = &fleet.servers[primary];
+    let others = || {
+        group
+            .replicas()
+            .filter_map(|(address, _)| fleet.member(group, *address))
+    };
+    let restarted = others().filter(|who| fleet.servers[*who].starts > 1 && fleet.keys(*who) > 0);
+    let has_less =
+        others().any(|who| fleet.missed_writes(primary, who).is_some() || fleet.keys(who) > fleet.keys(primary));
+    let is_restarted = instance.starts > 1 && !instance.was_in_sync;
+    let is_retired = |server: &&Server| server.follows.is_some_and(|source| source.ip.is_loopback());
+    let retired = fleet.servers.iter().filter(is_retired).count();
+    let is_lost = is_restarted && has_less && restarted.count() + retired > 0;
+    Exemption::OperatorsCase.applies(scene, group.config.confirming_replicas > 0 && is_lost)
+}
+
+impl Invariant for Writable {
+    fn name(&self) -> &'static str {
+        "the primary keeps taking writes"
+    }
+
+    fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        let (server, is_calm) = match *fact {
+            Fact::WriteRefused { server, is_calm } => (server, is_calm),
+            Fact::WriteAccepted { server } => {
+                self.refusing.take_if(|((refusing, ..), _)| *refusing == server);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let (group, fleet, now) = (the_group(&scene.state()), scene.fleet(), scene.now());
+        if fleet.member(&group, group.primary) != Some(server) {
+            return Ok(());
+        }
+        let instance = &fleet.servers[server];
+        let is_reached = |id| {
+            let received = scene.received(id, group.id, group.primary);
+            received.is_answering && received.pong_at.is_some_and(|at| now - at < PAUSE_MS)
+        };
+        let is_led = leader(scene).is_some_and(|leader| {
+            let mut members = nodes(scene).filter(|node| node.member);
+            members.all(|node| is_reached(node.id) && scene.in_contact(leader, node.id))
+        });
+        // A restarted primary may have to be replaced, and the failover waits for the instances that can show it.
+        let is_in_doubt = instance.starts > 1 && !instance.was_in_sync && {
+            let is_away = |who: Index| {
+                let is_seen = |node| scene.received(node, group.id, fleet.servers[who].address).is_answering;
+                let other = &fleet.servers[who];
+                let is_silent =
+                    !other.alive() || other.hung(now) || other.loading(now) || !leader(scene).is_some_and(is_seen);
+                is_silent && instance.changes == 0 || fleet.missed_writes(server, who).is_some()
+            };
+            group
+                .replicas()
+                .filter_map(|(address, _)| fleet.member(&group, *address))
+                .any(is_away)
+        };
+        let is_gap = now - std::mem::replace(&mut self.refused_at, now) > PAUSE_MS / 2;
+        let key = (server, instance.starts, scene.led_term());
+        let since = self
+            .refusing
+            .filter(|(known, _)| *known == key && !is_gap)
+            .map_or(now, |(_, since)| since);
+        let is_able = is_calm && is_led && group.failover.is_none() && !group.unproven && !is_in_doubt;
+        self.refusing = is_able.then_some((key, since));
+        if is_able {
+            scene.judges(self.name());
+        }
+        if is_able && now - since > PAUSE_MS {
+            return Err(format!("{} has refused writes for {} ms", instance.name, now - since));
+        }
+        Ok(())
+    }
+
+    fn well(&self, scene: &dyn Scene) -> Result<(), String> {
+        let (group, fleet) = (the_group(&scene.state()), scene.fleet());
+        let primary = fleet.member(&group, group.primary);
+        let has_no_primary =
+            |primary: Index| !fleet.servers[primary].is_primary() || has_lost_its_witnesses(scene, &group, primary);
+        if primary.is_some_and(has_no_primary) {
+            return Ok(());
+        }
+        for who in group
+            .members
+            .keys()
+            .filter_map(|address| fleet.member(&group, *address))
+        {
+            let server = &fleet.servers[who];
+            let replicas = fleet.streaming_from(who).count() as u32;
+            let wanted = if Some(who) == primary {
+                group.config.confirming_replicas.min(replicas)
+            } else {
+                0
+            };
+            let is_saved = server.no_config_file || server.saved_minimum == server.minimum;
+            // A former primary that was not taken back keeps its fence.
+            let is_in_service =
+                Some(who) == primary || fleet.streaming_from(primary.unwrap_or(who)).any(|one| one == who);
+            if server.running && is_in_service && (server.minimum.replicas != wanted || !is_saved) {
+                return Err(format!(
+                    "{} has {:?}, and should require {wanted}",
+                    server.name, server.minimum
+                ));
+            }
+        }
+        Ok(())
+    }
+}
