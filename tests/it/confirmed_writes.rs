@@ -1,13 +1,5 @@
 //! The group setting `confirming-replicas`, with a real node and real instances.
 
-#[allow(
-    dead_code,
-    clippy::duplicate_mod,
-    reason = "shared with the tests of `cfgserver run`"
-)]
-#[path = "supervised/pods.rs"]
-mod pods;
-
 use std::fs;
 use std::ops::Range;
 use std::time::Duration;
@@ -16,8 +8,9 @@ use cfgserver_test_support::cluster::set;
 use cfgserver_test_support::{
     Client, Cluster, FAILOVER, Group, Lab, Node, Redis, SOON, Value, cfgserver, holds_for, shown, wait_for, wait_until,
 };
-use pods::Pods;
 use serde_json::{Value as Json, json};
+
+use crate::supervised::pods::Pods;
 
 const GROUP: &str = "shop";
 const SETTING: &str = "confirming-replicas";

@@ -1,6 +1,6 @@
 //! `cfgserver run` with plain processes. Each one has a hosts file of its own, so that names can move and be stale.
 
-mod pods;
+pub(crate) mod pods;
 
 use std::net::SocketAddr;
 

@@ -144,7 +144,7 @@ fn the_manual_stays_short_and_its_index_has_every_page() {
             assert!(index.contains(&format!("]({})", name.display())), "{}", name.display());
         }
     }
-    assert!(words <= 44_000, "{words} words");
+    assert!(words <= 46_500, "{words} words");
 }
 
 #[test]

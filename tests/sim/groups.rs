@@ -12,6 +12,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     regression_seeds: &[
+        491_643_971_000_006_534,
         767_991_539_000_004_085,
         767_991_539_000_006_398,
         767_991_539_000_011_307,

@@ -26,6 +26,11 @@ pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
     if wanted == 0 && group.durability.is_none() {
         return;
     }
+    // No leader reconfigures an observed group, so what is left to clean up stays.
+    if group.config.mode == GroupMode::Observe && !holds_minimum(group) {
+        group.durability = None;
+        return;
+    }
     if wanted > 0 && (group.durability.is_none() || !before.is_some_and(Group::manages_minimum)) {
         assume_nothing(group);
     }

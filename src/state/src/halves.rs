@@ -139,7 +139,12 @@ pub(super) fn take_back(
     change.put(group.clone());
     forget(change, &group);
     let opening = failover::FailoverOpening {
-        check: DurabilityCheck::default(),
+        // The operator accepts the data of the cutover.
+        check: if group.manages_minimum() {
+            DurabilityCheck::Waived
+        } else {
+            DurabilityCheck::default()
+        },
         kind: FailoverKind::Operator,
         outage: failover::NewOutage::default(),
         candidate: address,

@@ -13,10 +13,10 @@ use cfgserver_test_support::{
     without_settings,
 };
 
-pub(super) const NODE_PASSWORD: &str = "of the nodes";
+pub(crate) const NODE_PASSWORD: &str = "of the nodes";
 const REDIS_PASSWORD: &str = "of \"Redis\" \\ #1";
 /// Several polls of `cfgserver run`, and longer than its `--forget-after`.
-pub(super) const A_WHILE: Duration = Duration::from_secs(3);
+pub(crate) const A_WHILE: Duration = Duration::from_secs(3);
 
 /// A cold start has several fixed waits of 10 seconds.
 const STARTUP: Duration = Duration::from_secs(120);
@@ -26,15 +26,15 @@ struct Pod {
     process: Option<Process>,
 }
 
-pub(super) struct Pods {
+pub(crate) struct Pods {
     pods: Vec<Pod>,
-    pub(super) node: Node,
+    pub(crate) node: Node,
     /// Runs cfgserver with the hosts file of the test.
     program: String,
     /// The ports of Redis, the forwarder and HTTP, which are the same in all pods.
     ports: [u16; 3],
     addresses_used: u8,
-    pub(super) lab: Lab,
+    pub(crate) lab: Lab,
 }
 
 fn name(pod: usize) -> String {
@@ -42,7 +42,7 @@ fn name(pod: usize) -> String {
 }
 
 impl Pods {
-    pub(super) fn prepare(count: usize) -> Option<Self> {
+    pub(crate) fn prepare(count: usize) -> Option<Self> {
         let lab = Lab::open().filter(|_| has_program("unshare"))?;
         let folder = lab.folder().display();
         fs::write(lab.folder().join("nsswitch.conf"), "hosts: files\n").unwrap();
@@ -80,7 +80,7 @@ impl Pods {
     }
 
     /// A group whose primary is pod 0, and whose instances all have the key `born`.
-    pub(super) fn running(count: usize) -> Option<Self> {
+    pub(crate) fn running(count: usize) -> Option<Self> {
         let mut pods = Self::prepare(count)?;
         (0..count).for_each(|pod| pods.start(pod));
         pods.wait_ready();
@@ -99,7 +99,7 @@ impl Pods {
         Ipv4Addr::new(127, 0, 79, self.addresses_used)
     }
 
-    pub(super) fn add(&mut self) -> usize {
+    pub(crate) fn add(&mut self) -> usize {
         let (pod, ip) = (self.pods.len(), self.new_address());
         self.pods.push(Pod { ip, process: None });
         self.lose_volume(pod);
@@ -108,7 +108,7 @@ impl Pods {
     }
 
     /// Overwrites the hosts file without truncating it, so that no lookup finds it empty.
-    pub(super) fn publish_names(&self) {
+    pub(crate) fn publish_names(&self) {
         let lines = self
             .pods
             .iter()
@@ -120,31 +120,31 @@ impl Pods {
         file.unwrap().write_all(text.as_bytes()).unwrap();
     }
 
-    pub(super) fn remove_last_name(&mut self) {
+    pub(crate) fn remove_last_name(&mut self) {
         self.pods.pop();
         self.publish_names();
     }
 
-    pub(super) fn move_with_stale_name(&mut self, pod: usize) {
+    pub(crate) fn move_with_stale_name(&mut self, pod: usize) {
         self.pods[pod].ip = self.new_address();
     }
 
-    pub(super) fn folder(&self, pod: usize) -> PathBuf {
+    pub(crate) fn folder(&self, pod: usize) -> PathBuf {
         self.lab.folder().join(name(pod))
     }
 
-    pub(super) fn lose_volume(&self, pod: usize) {
+    pub(crate) fn lose_volume(&self, pod: usize) {
         _ = fs::remove_dir_all(self.folder(pod));
         fs::create_dir(self.folder(pod)).unwrap();
         fs::write(self.folder(pod).join("redis.conf"), "").unwrap();
     }
 
-    pub(super) fn start(&mut self, pod: usize) {
+    pub(crate) fn start(&mut self, pod: usize) {
         self.start_with(pod, &[], &[]);
     }
 
     /// Starts a pod with other values for options of `run`, and more arguments for Redis.
-    pub(super) fn start_with(&mut self, pod: usize, options: &[&str], for_redis: &[&str]) {
+    pub(crate) fn start_with(&mut self, pod: usize, options: &[&str], for_redis: &[&str]) {
         let (ip, [port, forwarder, http]) = (self.pods[pod].ip.to_string(), self.ports);
         let usual = [
             ("--name", name(pod)),
@@ -187,33 +187,33 @@ impl Pods {
         self.lab.folder().join(format!("pod-{pod}.log"))
     }
 
-    pub(super) fn log(&self, pod: usize) -> String {
+    pub(crate) fn log(&self, pod: usize) -> String {
         fs::read_to_string(self.log_path(pod)).unwrap()
     }
 
-    pub(super) fn signal(&self, pod: usize, signal: &str) {
+    pub(crate) fn signal(&self, pod: usize, signal: &str) {
         self.pods[pod].process.as_ref().unwrap().signal(signal);
     }
 
-    pub(super) fn exit_code(&mut self, pod: usize) -> Option<i32> {
+    pub(crate) fn exit_code(&mut self, pod: usize) -> Option<i32> {
         let process = self.pods[pod].process.as_mut().unwrap();
         let status = wait_for("the pod exits", FAILOVER, || process.ended());
         self.pods[pod].process = None;
         status.code()
     }
 
-    pub(super) fn stop(&mut self, pod: usize) -> Option<i32> {
+    pub(crate) fn stop(&mut self, pod: usize) -> Option<i32> {
         self.signal(pod, "TERM");
         self.exit_code(pod)
     }
 
-    pub(super) fn stop_all(&mut self) {
+    pub(crate) fn stop_all(&mut self) {
         (0..self.pods.len()).for_each(|pod| self.signal(pod, "TERM"));
         (0..self.pods.len()).for_each(|pod| assert_eq!(self.exit_code(pod), Some(0)));
     }
 
     /// Kills `cfgserver run` and its Redis.
-    pub(super) fn kill(&mut self, pod: usize) {
+    pub(crate) fn kill(&mut self, pod: usize) {
         let Some(process) = self.pods[pod].process.take() else {
             return;
         };
@@ -223,7 +223,7 @@ impl Pods {
     }
 
     /// The body of `/ready`.
-    pub(super) fn readiness(&self, pod: usize) -> Option<String> {
+    pub(crate) fn readiness(&self, pod: usize) -> Option<String> {
         let mut stream = TcpStream::connect((self.pods[pod].ip, self.ports[2])).ok()?;
         stream.set_read_timeout(Some(SOON)).ok()?;
         stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").ok()?;
@@ -234,32 +234,32 @@ impl Pods {
         Some(body.trim().to_owned())
     }
 
-    pub(super) fn wait_for_reason(&self, pod: usize, reason: &str) {
+    pub(crate) fn wait_for_reason(&self, pod: usize, reason: &str) {
         let has_reason = || self.readiness(pod).is_some_and(|found| found.contains(reason));
         wait_until(&format!("pod {pod} reports: {reason}"), FAILOVER, has_reason);
     }
 
-    pub(super) fn wait_ready(&self) {
+    pub(crate) fn wait_ready(&self) {
         for pod in 0..self.pods.len() {
             let is_ready = || self.readiness(pod).as_deref() == Some("ready");
             wait_until(&format!("pod {pod} is ready"), STARTUP, is_ready);
         }
     }
 
-    pub(super) fn primary(&self) -> Option<usize> {
+    pub(crate) fn primary(&self) -> Option<usize> {
         let primary = self.node.try_call(&["SENTINEL", "MASTER", "shop"])?;
         (0..self.pods.len()).find(|pod| primary.field("host-name") == Some(&name(*pod)))
     }
 
-    pub(super) fn forwarder(&self, pod: usize) -> SocketAddr {
+    pub(crate) fn forwarder(&self, pod: usize) -> SocketAddr {
         (self.pods[pod].ip, self.ports[1]).into()
     }
 
-    pub(super) fn forwarded(&self, pod: usize) -> Client {
+    pub(crate) fn forwarded(&self, pod: usize) -> Client {
         logged_in(self.forwarder(pod))
     }
 
-    pub(super) fn direct(&self, pod: usize) -> Client {
+    pub(crate) fn direct(&self, pod: usize) -> Client {
         logged_in((self.pods[pod].ip, self.ports[0]).into())
     }
 }

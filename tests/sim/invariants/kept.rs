@@ -43,7 +43,8 @@ impl Invariant for Kept {
         // INFO from just before a copy shows the data that the replica had.
         let is_known = |at: u64| at + KNOWN_MS < scene.now() || at < deposed.started_at;
         let read = scene.received(*node, group.id, group.primary).info;
-        let is_as_seen = deposed.serves(scene.now())
+        let is_as_seen = deposed.alive()
+            && deposed.serves(scene.now())
             && !deposed.hung(scene.now())
             && read.is_some_and(|(_, info)| info.run_id == deposed.run_id())
             && self.replaced.overwritten_at(chosen).is_none_or(is_known)

@@ -12,10 +12,13 @@ use crate::redis::{Index, Server};
 /// The longest pause of writes when a replica is lost, as the manual states it.
 const PAUSE_MS: u64 = 2_000;
 
+/// An instance, the number of its starts, and the term of the leader.
+type Tenure = (Index, u32, Option<Term>);
+
 #[derive(Default)]
 pub(super) struct Writable {
     /// Since when a process has refused every write, although one leader has reached it all the time.
-    refusing: Option<((Index, u32, Option<Term>), u64)>,
+    refusing: Option<(Tenure, u64)>,
     /// The last refusal.
     refused_at: u64,
 }

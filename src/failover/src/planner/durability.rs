@@ -23,8 +23,7 @@ pub(super) struct DurabilityWatch {
     pub(super) polled_at: Instant,
     /// When each confirmer last answered, or was listed by the primary.
     present_at: BTreeMap<Address, Instant>,
-    /// Since when each replica has sent the primary no acknowledgement.
-    unlinked_at: BTreeMap<Address, Instant>,
+    unlinked_at: BTreeMap<Address, fencing::Unlinked>,
     barrier: Option<upkeep::Barrier>,
 }
 

@@ -210,10 +210,16 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
         return Some(fail_over(builder, to, purpose));
     }
     let mut ineligible = selection.ineligible.iter();
-    let (address, why) = ineligible
-        .find(|(address, why)| matches!(why, Ineligible::Unconfirmed(Unconfirmed::Absent(_))) && is_newer(address))?;
+    let (address, why) = ineligible.find(|(address, why)| {
+        let is_held = matches!(
+            why,
+            Ineligible::Unconfirmed(Unconfirmed::Absent(_)) | Ineligible::PriorityZero
+        );
+        is_held && is_newer(address)
+    })?;
     Some(wait(format!(
-        "{address} has newer data than this primary, and cannot be promoted yet: {why}"
+        "{address} has newer data than this primary, and cannot be promoted yet: {why}; `cfgserver failover {} --allow-old-data --to {address}` promotes it",
+        builder.group.name
     )))
 }
 

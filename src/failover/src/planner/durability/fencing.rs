@@ -37,7 +37,17 @@ pub(crate) enum Fencing {
     Failed,
 }
 
-pub(super) fn unlinked_at(builder: &PlanBuilder<'_>, known: &BTreeMap<Address, Instant>) -> BTreeMap<Address, Instant> {
+/// Since when a replica has sent the primary no acknowledgement, and the offset at which it has stayed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Unlinked {
+    since: Instant,
+    offset: u64,
+}
+
+pub(super) fn unlinked_at(
+    builder: &PlanBuilder<'_>,
+    known: &BTreeMap<Address, Unlinked>,
+) -> BTreeMap<Address, Unlinked> {
     let since = |address: &Address| {
         let (info, at) = builder.info(*address).filter(|_| builder.accepts_commands(*address))?;
         if info.role == Role::Replica && (info.primary_link_up || info.sync_in_progress) {
@@ -48,14 +58,10 @@ pub(super) fn unlinked_at(builder: &PlanBuilder<'_>, known: &BTreeMap<Address, I
             .primary_link_down_ms
             .filter(|_| info.primary == Some(builder.group.primary));
         let linked_at = down_ms.map(|ms| at.minus(ms + ROUNDING_MS / 2));
-        Some((
-            *address,
-            known
-                .get(address)
-                .copied()
-                .unwrap_or(at)
-                .max(linked_at.unwrap_or_default()),
-        ))
+        let offset = info.replica_offset;
+        let known = known.get(address).filter(|known| known.offset == offset);
+        let since = known.map_or(at, |known| known.since).max(linked_at.unwrap_or_default());
+        Some((*address, Unlinked { since, offset }))
     };
     builder
         .group
@@ -242,7 +248,13 @@ fn disconnect(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Instant
         order_with_backoff(builder, (address, &info.run_id), Order::Disconnect);
         return None;
     }
-    builder.state.durability.as_ref()?.unlinked_at.get(&address).copied()
+    builder
+        .state
+        .durability
+        .as_ref()?
+        .unlinked_at
+        .get(&address)
+        .map(|unlinked| unlinked.since)
 }
 
 /// Returns the INFO on an instance's order connection, if it is recent and no order is pending. Otherwise asks for it.

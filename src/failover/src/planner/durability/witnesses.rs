@@ -223,7 +223,7 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
     }
     Err(if required == 0 && check == DurabilityCheck::All {
         Unconfirmed::Unprotected
-    } else if !absent.is_empty() {
+    } else if !absent.is_empty() && unknown + restarted.len() >= required {
         Unconfirmed::Absent(absent)
     } else if let Some(address) = ahead.first() {
         Unconfirmed::Behind(*address)
