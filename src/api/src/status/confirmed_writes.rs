@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{FleetLookup as _, PlannerInput, awaited_confirmers};
 use cfgserver_model::text::{count, count_have};
-use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, Sighting};
+use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, Sighting, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::findings::finding;
@@ -37,30 +37,53 @@ impl ConfirmedWrites {
             node: sources.node.id,
             times: sources.times,
         };
-        let awaited = Vec::from_iter(awaited_confirmers(&input, sources.now).iter().map(Address::to_string));
+        let is_up = |address: &Address| seen.get(address).is_some_and(|seen| seen.verdict == Verdict::Up);
+        let (restarted, absent): (Vec<_>, Vec<_>) =
+            awaited_confirmers(&input, sources.now).into_iter().partition(is_up);
+        let mut awaited = Vec::from_iter(absent.iter().map(Address::to_string));
+        // Only the primary can show what a restarted replica had confirmed.
+        if awaited.is_empty() && !restarted.is_empty() {
+            awaited.push(group.primary.to_string());
+        }
         let asked = group.config.confirming_replicas;
-        let primary = seen.get(&group.primary).and_then(|seen| seen.last_info.as_ref());
-        let is_restarted = record
-            .process
-            .as_ref()
-            .zip(primary)
-            .is_some_and(|(known, info)| *known != info.run_id);
+        let degraded = match survivor(group, record, seen) {
+            Some(to) => format!(
+                "the primary has restarted, and {to} has the most of its former writes{}; if no failover follows, \
+                 cfgserver failover {} --allow-old-data --to {to} promotes it",
+                if absent.is_empty() {
+                    String::new()
+                } else {
+                    format!(", unless {} returns", awaited.join(" or "))
+                },
+                group.name
+            ),
+            None => degraded(record, asked, &awaited),
+        };
         Some(Self {
             asked,
             in_force: record.required,
-            degraded: if is_restarted && !awaited.is_empty() {
-                format!(
-                    "the primary has restarted, and {} may have confirmed writes that no other instance has; cfgserver failover {} \
-                     --allow-old-data accepts their loss",
-                    awaited.join(", "),
-                    group.name
-                )
-            } else {
-                degraded(record, asked, &awaited)
-            },
             awaited,
+            degraded,
         })
     }
+}
+
+/// Returns the replica with the most writes of the primary's former process, while the new one is not accepted.
+fn survivor(group: &Group, record: &Durability, seen: &BTreeMap<Address, Sighting>) -> Option<Address> {
+    let info = |address: &Address| {
+        seen.get(address)
+            .filter(|seen| seen.verdict == Verdict::Up)?
+            .last_info
+            .as_ref()
+    };
+    if record.process.as_ref()? == &info(&group.primary)?.run_id {
+        return None;
+    }
+    let offsets = group.replicas().filter_map(|(address, _)| {
+        let position = info(address).filter(|info| info.keys > 0)?.position()?;
+        (Some(&position.replid) == record.stream.as_ref()).then_some((position.offset, *address))
+    });
+    offsets.max().map(|(_, address)| address)
 }
 
 fn degraded(record: &Durability, asked: u32, awaited: &[String]) -> String {
