@@ -32,7 +32,7 @@ fn every_setting_has_a_row_in_the_manual() {
 /// Texts change what nodes send, not what they decide: there is nothing about them to simulate.
 #[test]
 fn every_setting_that_decides_something_is_changed_in_the_simulator() {
-    let operators = read("tests/sim/clients/operators.rs");
+    let operators = read("tests/sim/clients/operators.rs") + &read("tests/sim/clients/writers.rs");
     for row in TABLE {
         let is_text = matches!(
             row.kind,
@@ -40,7 +40,7 @@ fn every_setting_that_decides_something_is_changed_in_the_simulator() {
         );
         assert!(
             is_text || operators.contains(&format!("{} {{", row.name)),
-            "the operators of tests/sim/clients/operators.rs never set {}",
+            "the operators of tests/sim/clients never set {}",
             row.name
         );
     }
