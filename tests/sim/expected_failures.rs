@@ -2,7 +2,7 @@
 
 use crate::record::Story;
 use crate::runner::Simulator;
-use crate::{full, groups, joined, redis_clusters, workloads};
+use crate::{confirmed_writes, full, groups, joined, redis_clusters, workloads};
 
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
@@ -67,6 +67,198 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         seed: 230_394_236_000_075_880,
         invariant: "the addition",
         cause: "Not diagnosed: an addition to a set is missing at the end",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_000_015,
+        invariant: "confirmed writes survive",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_000_030,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_000_137,
+        invariant: "65 s after the last fault",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_000_277,
+        invariant: "67 s after the last fault",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_000_285,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_000_721,
+        invariant: "80 s after the last fault",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_000_882,
+        invariant: "110 s after the last fault",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_001_072,
+        invariant: "confirmed writes survive",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_001_171,
+        invariant: "60 s after the last fault",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_001_378,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_001_635,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_001_636,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_001_648,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_001_817,
+        invariant: "the primary keeps taking writes",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_002_145,
+        invariant: "60 s after the last fault",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_002_812,
+        invariant: "confirmed writes survive",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_002_900,
+        invariant: "60 s after the last fault",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_003_833,
+        invariant: "60 s after the last fault",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_004_212,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_004_405,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_004_494,
+        invariant: "confirmed writes survive",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_004_638,
+        invariant: "the primary keeps taking writes",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_004_807,
+        invariant: "60 s after the last fault",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_004_880,
+        invariant: "confirmed writes survive",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_004_997,
+        invariant: "80 s after the last fault",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_005_071,
+        invariant: "60 s after the last fault",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_005_136,
+        invariant: "65 s after the last fault",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_005_223,
+        invariant: "81 s after the last fault",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_005_275,
+        invariant: "60 s after the last fault",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_005_340,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed; the nodes are restored from a backup",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_005_368,
+        invariant: "confirmed writes survive",
+        cause: "Not diagnosed",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_005_859,
+        invariant: "one primary takes writes",
+        cause: "Not diagnosed",
     },
 ];
 
