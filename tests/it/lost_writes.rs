@@ -35,6 +35,10 @@ fn write_behind_the_back(cluster: &mut Cluster, group: &mut Group, writes: impl 
         cluster.nodes[0].primary_of("alpha") != old
     });
     let new = cluster.nodes[0].primary_of("alpha");
+    // A replica that still followed the old primary would receive the writes, and lose them too.
+    wait_until("the other replicas follow the new primary", FAILOVER, || {
+        group.members[1..].iter().all(|one| one.port == new || one.follows(new))
+    });
     cluster.nodes.iter_mut().for_each(|node| node.freeze());
     group.members[0].thaw();
     writes(&group.members[0]);

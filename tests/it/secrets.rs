@@ -115,8 +115,14 @@ fn the_password_of_the_instances_is_exchanged_under_a_running_writer() {
     let subscribers = cluster.subscribe();
     let writer = Writer::start(&group.members[0]);
     let set = |cluster: &Cluster, settings: &[&str]| {
+        let applied = || Vec::from_iter(subscribers.iter().map(|one| one.count("+set", "master")));
+        let expected = Vec::from_iter(applied().iter().map(|count| count + settings.len() / 2));
         let answer = cluster.nodes[1].call(&[&["SENTINEL", "SET", "alpha"][..], settings].concat());
         assert!(answer.is_ok(), "{answer}");
+        // The reply needs only a majority. A node that lags behind would still try the former password.
+        wait_until("every node has applied the settings", SOON, || {
+            applied().iter().zip(&expected).all(|(count, expected)| count >= expected)
+        });
     };
     // The first one is given to instances that had none.
     for password in ["first-password", "second-password"] {
