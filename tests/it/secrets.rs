@@ -121,7 +121,10 @@ fn the_password_of_the_instances_is_exchanged_under_a_running_writer() {
         assert!(answer.is_ok(), "{answer}");
         // The reply needs only a majority. A node that lags behind would still try the former password.
         wait_until("every node has applied the settings", SOON, || {
-            applied().iter().zip(&expected).all(|(count, expected)| count >= expected)
+            applied()
+                .iter()
+                .zip(&expected)
+                .all(|(count, expected)| count >= expected)
         });
     };
     // The first one is given to instances that had none.

@@ -69,6 +69,7 @@ mod started;
 mod synced;
 mod topology;
 mod trusted;
+mod waiting;
 mod well;
 mod window;
 mod writable;

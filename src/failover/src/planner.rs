@@ -63,6 +63,7 @@ use cfgserver_model::{FailoverStage, Instant};
 pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys, missing_keys_by_history};
 pub use diverged_writes::{DivergedWrites, diverged_writes, effective_fork, is_passed_on, surplus_report};
 pub use durability::fencing::LEASE_MS;
+pub use durability::restored::member_that_may_have_gone_on;
 pub use durability::witnesses::{Unconfirmed, awaited_confirmers};
 pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;

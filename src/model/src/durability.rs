@@ -119,9 +119,10 @@ impl Group {
         self.manages_minimum() || primary.is_some_and(|info| info.needs_replicas)
     }
 
-    /// Whether an instance may be pointed at the primary: the log must know it first, if it could confirm writes.
+    /// Whether an instance may be pointed at the primary: the log must know it first, if it could confirm writes. After a restore, the
+    /// recorded primary may be one that has been replaced, and must stay without replicas.
     pub fn may_attach(&self, address: Address) -> bool {
         self.active_durability()
-            .is_none_or(|record| record.confirmers.contains_key(&address))
+            .is_none_or(|record| !self.unproven && record.confirmers.contains_key(&address))
     }
 }

@@ -52,7 +52,7 @@ impl OrderRequests for Order {
         parts.push(command(self));
         let (changes_role, disconnects) = match self {
             Self::Promote => (true, true),
-            Self::Disconnect => (true, false),
+            Self::Disconnect | Self::StepDown { saves: true, .. } => (true, false),
             Self::ReplicaOf { disconnect_clients, .. } => (true, *disconnect_clients),
             _ => (false, false),
         };
@@ -384,8 +384,12 @@ mod tests {
         let nothing_to_abort = [error("ERR No failover in progress."), RedisReply::OK, RedisReply::OK];
         assert_eq!(outcome(&Order::TakeBack, &nothing_to_abort), OrderPipelineOutcome::Done);
         let to = "10.0.0.2:6379".parse().unwrap();
-        let step_down = Order::StepDown { to };
-        assert_eq!(sent(&step_down), ["SLAVEOF 0.0.0.0 0", "INFO"]);
+        let step_down = |saves| sent(&Order::StepDown { to, saves });
+        assert_eq!(step_down(false), ["SLAVEOF 0.0.0.0 0", "INFO"]);
+        assert_eq!(
+            step_down(true),
+            ["MULTI", "SLAVEOF 0.0.0.0 0", "CONFIG REWRITE", "EXEC", "INFO"]
+        );
     }
 
     /// Redis replies "REPLICAOF not allowed while failing over", and pauses writes until then.

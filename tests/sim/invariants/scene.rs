@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_leader::planned_work::PlannedStatus;
-use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId, Sighting, Term};
+use cfgserver_model::{Address, Group, GroupId, InstanceInfo, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
 use crate::redis::{Fleet, Server};
@@ -52,6 +52,11 @@ pub(crate) trait Scene {
     /// Where proxies of a pool send a key.
     fn places_of(&self, _key: usize) -> Vec<Address> {
         Vec::new()
+    }
+
+    /// What the leader's `status` says against a group; empty for nothing.
+    fn complaint(&self, _group: &Group) -> Option<String> {
+        None
     }
 
     /// Planned work that is left to do, as the leader shows it.

@@ -9,7 +9,7 @@ use cfgserver_state::{Regions, State};
 
 use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
 use super::identity::{has_data_of_another_group, is_linked_to_outsider, is_reported, shows_other_files};
-use super::writable::has_lost_its_witnesses;
+use super::waiting::must_wait;
 use super::{Invariant, Scene, brake, nodes};
 use crate::fact::Fact;
 use crate::redis::{Index, Replica, Server};
@@ -103,7 +103,7 @@ impl Well {
         if instance.running && self.needs_operator(scene, group, (group.primary, primary), primary) {
             return Ok(());
         }
-        if has_lost_its_witnesses(scene, group, primary) {
+        if must_wait(scene, group, primary) {
             return Ok(());
         }
         if !instance.serves(scene.now()) {

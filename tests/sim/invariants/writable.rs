@@ -3,11 +3,11 @@
 
 use cfgserver_model::{Group, Term};
 
-use super::exemptions::Exemption;
 use super::one_writer::the_group;
+use super::waiting::must_wait;
 use super::{Invariant, Scene, leader, nodes};
 use crate::fact::Fact;
-use crate::redis::{Index, Server};
+use crate::redis::Index;
 
 /// The longest pause of writes when a replica is lost, as the manual states it.
 const PAUSE_MS: u64 = 2_000;
@@ -21,26 +21,8 @@ pub(super) struct Writable {
     refusing: Option<(Tenure, u64)>,
     /// The last refusal.
     refused_at: u64,
-}
-
-/// Whether the primary has restarted with less data, and a replica has restarted too, or was retired, so that none may be able to show that it has every
-/// confirmed write. The manual leaves this to an operator.
-pub(super) fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> bool {
-    let fleet = scene.fleet();
-    let instance = &fleet.servers[primary];
-    let others = || {
-        group
-            .replicas()
-            .filter_map(|(address, _)| fleet.member(group, *address))
-    };
-    let restarted = others().filter(|who| fleet.servers[*who].starts > 1 && fleet.keys(*who) > 0);
-    let has_less =
-        others().any(|who| fleet.missed_writes(primary, who).is_some() || fleet.keys(who) > fleet.keys(primary));
-    let is_restarted = instance.starts > 1 && !instance.was_in_sync;
-    let is_retired = |server: &&Server| server.follows.is_some_and(|source| source.ip.is_loopback());
-    let retired = fleet.servers.iter().filter(is_retired).count();
-    let is_lost = is_restarted && has_less && restarted.count() + retired > 0;
-    Exemption::OperatorsCase.applies(scene, group.config.confirming_replicas > 0 && is_lost)
+    /// The nodes were restored from a backup without the setting. They cannot know that a minimum is theirs.
+    is_forgotten: bool,
 }
 
 impl Invariant for Writable {
@@ -53,6 +35,11 @@ impl Invariant for Writable {
             Fact::WriteRefused { server, is_calm } => (server, is_calm),
             Fact::WriteAccepted { server } => {
                 self.refusing.take_if(|((refusing, ..), _)| *refusing == server);
+                return Ok(());
+            }
+            Fact::Committed { ref after, .. } => {
+                let is_off = |group: &Group| group.unproven && group.config.confirming_replicas == 0;
+                self.is_forgotten |= after.groups().any(|group| is_off(group));
                 return Ok(());
             }
             _ => return Ok(()),
@@ -77,7 +64,8 @@ impl Invariant for Writable {
                 let other = &fleet.servers[who];
                 let is_silent =
                     !other.alive() || other.hung(now) || other.loading(now) || !leader(scene).is_some_and(is_seen);
-                is_silent && instance.changes == 0 || fleet.missed_writes(server, who).is_some()
+                let is_disconnected = other.follows.is_some_and(|source| source.ip.is_unspecified());
+                (is_silent || is_disconnected) && instance.changes == 0 || fleet.missed_writes(server, who).is_some()
             };
             group
                 .replicas()
@@ -104,9 +92,8 @@ impl Invariant for Writable {
     fn well(&self, scene: &dyn Scene) -> Result<(), String> {
         let (group, fleet) = (the_group(&scene.state()), scene.fleet());
         let primary = fleet.member(&group, group.primary);
-        let has_no_primary =
-            |primary: Index| !fleet.servers[primary].is_primary() || has_lost_its_witnesses(scene, &group, primary);
-        if primary.is_some_and(has_no_primary) {
+        let has_no_primary = |primary: Index| !fleet.servers[primary].is_primary() || must_wait(scene, &group, primary);
+        if primary.is_some_and(has_no_primary) || self.is_forgotten && group.config.confirming_replicas == 0 {
             return Ok(());
         }
         for who in group
@@ -127,8 +114,10 @@ impl Invariant for Writable {
                 Some(who) == primary || fleet.streaming_from(primary.unwrap_or(who)).any(|one| one == who);
             if server.running && is_in_service && (server.minimum.replicas != wanted || !is_saved) {
                 return Err(format!(
-                    "{} has {:?}, and should require {wanted}",
-                    server.name, server.minimum
+                    "{} has {:?}, and should require {wanted}; status: {:?}",
+                    server.name,
+                    server.minimum,
+                    scene.complaint(&group)
                 ));
             }
         }

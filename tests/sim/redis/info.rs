@@ -114,13 +114,21 @@ impl Fleet {
     }
 
     fn lines_of_replicas(&self, who: Index, now: u64, text: &mut String) {
-        for (count, (other, _, state)) in self.copies(who).enumerate() {
+        let linked = self.copies(who).map(|(other, _, state)| {
+            let lag_s = self.silent_s(other, now).filter(|_| self.shows_lag).unwrap_or_default();
+            (other, state, lag_s)
+        });
+        // A replica that counts towards `min-replicas-to-write` is listed, even if it has gone.
+        let minimum = self.servers[who].minimum;
+        let lost = self.servers[who].lost_acks.iter();
+        let lost = lost.filter(|(_, at)| minimum.is_set() && now < at + minimum.lease_ms());
+        let lost = lost.map(|(other, at)| (*other, "online", (now - at) / 1_000));
+        for (count, (other, state, lag_s)) in linked.chain(lost).enumerate() {
             let (ip, port, offset) = (
                 self.host_text(self.servers[other].address),
                 self.servers[other].address.port,
                 self.offset(other, now),
             );
-            let lag_s = self.silent_s(other, now).filter(|_| self.shows_lag).unwrap_or_default();
             _ = write!(
                 text,
                 "slave{count}:ip={ip},port={port},state={state},offset={offset},lag={lag_s}\r\n"

@@ -25,6 +25,11 @@ impl Minimum {
     pub(crate) fn is_set(self) -> bool {
         self.replicas > 0 && self.max_lag_s > 0
     }
+
+    /// For how long an acknowledgement counts at most.
+    pub(super) fn lease_ms(self) -> u64 {
+        u64::from(self.max_lag_s) * 1_000 + ROUNDING_MS
+    }
 }
 
 impl Fleet {
@@ -34,12 +39,12 @@ impl Fleet {
             Replica::Up { from, stalled } if from == of => Some(stalled.unwrap_or(now)),
             _ => None,
         });
-        linked.chain(self.servers[of].lost_acks.iter().copied())
+        linked.chain(self.servers[of].lost_acks.iter().map(|(_, at)| *at))
     }
 
     /// The value of `min_slaves_good_slaves`, at the latest moment at which Redis would lower it.
     pub(super) fn good_replicas(&self, of: Index, now: u64) -> usize {
-        let lease_ms = u64::from(self.servers[of].minimum.max_lag_s) * 1_000 + ROUNDING_MS;
+        let lease_ms = self.servers[of].minimum.lease_ms();
         self.last_acks(of, now).filter(|at| now < at + lease_ms).count()
     }
 

@@ -95,7 +95,7 @@ impl Fleet {
         } = self.servers[who].replica
             && !self.reaches(who, from)
         {
-            self.servers[from].lost_acks.push(at);
+            self.servers[from].lost_acks.push((who, at));
         }
         if self.servers[who].link_up() {
             self.servers[who].replicated_until = now;

@@ -101,8 +101,8 @@ pub(crate) struct Server {
     /// Its `min-replicas-to-write` in memory, and in its configuration file.
     pub(crate) minimum: Minimum,
     pub(crate) saved_minimum: Minimum,
-    /// The last acknowledgements of replicas that have closed their connections where it could not notice.
-    pub(super) lost_acks: Vec<u64>,
+    /// The replicas that have closed their connections where it could not notice, each with its last acknowledgement.
+    pub(super) lost_acks: Vec<(Index, u64)>,
 }
 
 /// Where an instance has its configuration and its data.

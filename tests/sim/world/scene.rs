@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use cfgserver_api::status::{GroupStatus, StatusInput};
 use cfgserver_leader::planned_work::PlannedStatus;
-use cfgserver_model::{Address, GroupId, NodeId, Sighting, Term};
+use cfgserver_model::{Address, Group, GroupId, Instant, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
 use super::group_name;
@@ -115,6 +116,21 @@ impl Scene for Stage<'_> {
     fn places_of(&self, key: usize) -> Vec<Address> {
         let proxies = self.clients.ring_proxies.iter();
         proxies.filter_map(|proxy| proxy.sends(key)).collect()
+    }
+
+    fn complaint(&self, group: &Group) -> Option<String> {
+        let leader = self.nodes.iter().find(|node| node.running && node.view.is_leader)?;
+        let input = StatusInput {
+            state: &leader.state,
+            sightings: &leader.seen,
+            node: &leader.status,
+            now: Instant(self.core.now),
+            times: leader.times(self.core),
+            shows_user_names: false,
+        };
+        let status = GroupStatus::new(&input, group);
+        let degraded = status.confirmed_writes.map(|confirmed| confirmed.degraded);
+        Some(status.condition.reason + &degraded.unwrap_or_default())
     }
 
     fn planned_work(&self) -> Option<PlannedStatus> {

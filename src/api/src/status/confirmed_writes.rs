@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::detection::Tally;
-use cfgserver_failover::planner::{FleetLookup as _, PlannerInput, awaited_confirmers};
+use cfgserver_failover::planner::{FleetLookup as _, awaited_confirmers};
 use cfgserver_model::text::{count, count_have};
 use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, Sighting, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::findings::finding;
+use super::judge::ask_planner;
 use super::{Finding, StatusInput};
 
 /// The state of a group's `confirming-replicas`. Field names and meanings are a stable JSON interface.
@@ -29,17 +29,10 @@ impl ConfirmedWrites {
     /// Returns `None` for a group without the setting.
     pub(super) fn of(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Self> {
         let record = group.active_durability()?;
-        let input = PlannerInput {
-            group,
-            sightings: seen,
-            tally: &Tally::default(),
-            fleet: sources.state,
-            node: sources.node.id,
-            times: sources.times,
-        };
         let is_up = |address: &Address| seen.get(address).is_some_and(|seen| seen.verdict == Verdict::Up);
-        let (restarted, absent): (Vec<_>, Vec<_>) =
-            awaited_confirmers(&input, sources.now).into_iter().partition(is_up);
+        let (restarted, absent): (Vec<_>, Vec<_>) = ask_planner(sources, group, seen, awaited_confirmers)
+            .into_iter()
+            .partition(is_up);
         let mut awaited = Vec::from_iter(absent.iter().map(Address::to_string));
         // Only the primary can show what a restarted replica had confirmed.
         if awaited.is_empty() && !restarted.is_empty() {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
     FailoverBlocker, Ineligible, PlannerInput, PlannerState, Selection, SelectionPurpose, failover_blocker,
-    has_candidate, select,
+    has_candidate, member_that_may_have_gone_on, select,
 };
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
@@ -61,6 +61,22 @@ fn look<T>(
     seen: &BTreeMap<Address, Sighting>,
     question: fn(&PlannerInput<'_>, &PlannerState, SelectionPurpose, Instant) -> T,
 ) -> T {
+    let purpose = group
+        .outage
+        .as_ref()
+        .map_or(SelectionPurpose::Standby, |_| SelectionPurpose::Outage);
+    ask_planner(sources, group, seen, |input, now| {
+        question(input, &PlannerState::new(now), purpose, now)
+    })
+}
+
+/// Asks the planner about a group as this node sees it, without the votes of the others.
+pub(super) fn ask_planner<T>(
+    sources: &StatusInput<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    question: impl FnOnce(&PlannerInput<'_>, Instant) -> T,
+) -> T {
     let input = PlannerInput {
         group,
         sightings: seen,
@@ -69,11 +85,7 @@ fn look<T>(
         node: sources.node.id,
         times: sources.times,
     };
-    let purpose = group
-        .outage
-        .as_ref()
-        .map_or(SelectionPurpose::Standby, |_| SelectionPurpose::Outage);
-    question(&input, &PlannerState::new(sources.now), purpose, sources.now)
+    question(&input, sources.now)
 }
 
 fn describe(
@@ -170,6 +182,12 @@ fn why_not_replaced(
         let info = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
         if info.is_some_and(|info| info.loading) {
             return format!("{primary} is loading its data");
+        }
+        if let Some(member) = ask_planner(sources, group, seen, member_that_may_have_gone_on) {
+            return format!(
+                "since the restore, waiting for {member}, which may have confirmed writes of a later primary; if {primary} is the primary: \
+                 SENTINEL RESET {name}"
+            );
         }
         let is_empty = info.is_some_and(|info| info.keys == 0);
         let or = is_empty.then(|| format!(", or accept it without keys: SENTINEL RESET {name}"));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cfgserver_model::{Address, InstanceInfo, Member, Role};
 use cfgserver_state::{Command, SwitchProof};
 
+use crate::planner::durability::witnesses;
 use crate::planner::host_names;
 use crate::planner::plan_builder::PlanBuilder;
 
@@ -96,7 +97,9 @@ pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Comma
         return None;
     }
     let (info, _) = builder.info(address)?;
-    if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &info) {
+    if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &info)
+        || !witnesses::may_adopt(builder, address, &info)
+    {
         return None;
     }
     let (group, on) = builder.target();

@@ -4,9 +4,11 @@
 //! upkeep      while the primary is up: its min-replicas-to-write, and the record of who may have confirmed writes
 //! witnesses   whether a candidate has every confirmed write, by what those instances show
 //! fencing     before a promotion: disconnect the replicas, and wait until the old primary refuses writes
+//! restored    after a restore: which master is the primary, if the members show that
 //! ```
 
 pub(super) mod fencing;
+pub(super) mod restored;
 pub(super) mod upkeep;
 pub(super) mod witnesses;
 

@@ -74,7 +74,11 @@ pub enum Order {
     /// promotion closing connections, and Redis before 7.0 then does a full resync. The next
     /// [`Order::ReplicaOf`] sets the candidate as the source, and only that is written to the
     /// configuration file.
-    StepDown { to: Address },
+    StepDown {
+        to: Address,
+        /// Stay a replica after a restart too. Otherwise a replica that is not repointed yet could let it confirm writes again.
+        saves: bool,
+    },
     /// Hand over the role with Redis's own `FAILOVER` (6.2), which pauses writes and waits for the
     /// candidate.
     Yield {
@@ -136,7 +140,7 @@ impl fmt::Display for Order {
             Self::Hold => f.write_str("hold"),
             Self::Pause { ms } => write!(f, "pause writes {ms} ms"),
             Self::Unpause => f.write_str("unpause"),
-            Self::StepDown { to } => write!(f, "step down for {to}"),
+            Self::StepDown { to, .. } => write!(f, "step down for {to}"),
             Self::Yield { to, host: None, ms } => write!(f, "fail over to {to} within {ms} ms"),
             Self::Yield {
                 to,

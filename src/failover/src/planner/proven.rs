@@ -8,10 +8,10 @@ use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, Ve
 use cfgserver_state::Command;
 
 use crate::planner::adopt::adopt;
-use crate::planner::durability::witnesses;
-use crate::planner::later_history;
+use crate::planner::durability::restored;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::related;
+use crate::planner::{host_names, later_history};
 
 /// How long a new leader waits for the first INFO of the other instances.
 const OTHERS_SEEN_WITHIN_MS: DurationMs = 3_000;
@@ -19,14 +19,22 @@ const OTHERS_SEEN_WITHIN_MS: DurationMs = 3_000;
 /// Proposes to answer lookups for the group again, as soon as its primary is confirmed.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let (group, address) = (builder.group, builder.group.primary);
-    if !group.unproven || builder.has_proposal() || !builder.sees_up(address) || !builder.is_connected(address) {
+    if !group.unproven || builder.has_proposal() {
+        return;
+    }
+    if let Some(successor) = restored::present_primary(builder).filter(|primary| *primary != address) {
+        return adopt(builder, successor)
+            .into_iter()
+            .for_each(|command| builder.propose(command));
+    }
+    if !builder.sees_up(address) || !builder.is_connected(address) {
         return;
     }
     let Some((info, member)) = builder.info(address).zip(group.primary_member()) else {
         return;
     };
     let is_foreign = builder.identify(address, member, &info.0).is_unrelated();
-    if is_foreign {
+    if is_foreign || group.manages_minimum() && host_names::address_in_doubt(builder, address, member, &info.0) {
         return;
     }
     if let Some(command) = later_history::record(builder, &info.0) {
@@ -46,7 +54,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         builder.wake_by(until);
         return;
     }
-    if witnesses::may_be_replaced(builder, &info.0) {
+    if restored::doubted_by(builder).is_some() {
         return;
     }
     let (group, on) = builder.target();
@@ -66,6 +74,9 @@ fn others_seen(builder: &PlanBuilder<'_>) -> bool {
 /// Returns the master that was promoted from this primary's replicas since the backup, if there is
 /// exactly one.
 pub(super) fn successor(builder: &PlanBuilder<'_>, primary: Option<&InstanceInfo>) -> Option<Address> {
+    if builder.group.manages_minimum() {
+        return restored::present_primary(builder).filter(|present| *present != builder.group.primary);
+    }
     let mut replicas = builder.group.replicas();
     let is_successor = |(address, member): &(&Address, &Member)| {
         let info = builder.info(**address).filter(|_| builder.sees_up(**address));
@@ -98,12 +109,10 @@ fn has_replaced(
     let mut own = shown.into_iter().chain(recorded);
     let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_new = !member.promoted && member.quarantine.is_none();
-    // With `confirming-replicas`, only a leader gives a master a minimum and replicas, however many switches ago the backup was taken.
-    let was_promoted = group.manages_minimum() && info.needs_replicas && !was_primary && has_replicas(info);
-    let is_master = info.role == Role::Primary && !info.loading && (info.keys > 0 || was_promoted);
+    let is_master = info.role == Role::Primary && !info.loading && info.keys > 0;
     is_new
         && is_master
-        && (own.any(|own| Some(own) == left) || was_promoted && !primary.is_some_and(has_replicas))
+        && own.any(|own| Some(own) == left)
         && (has_replicas(info) || !primary.is_some_and(has_replicas))
 }
 

@@ -8,7 +8,7 @@
 
 use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, RunId};
 
-use crate::planner::durability::witnesses;
+use crate::planner::durability::{restored, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::synced_foreign_data;
 use crate::planner::stages::no_failover::DEMOTED_MS;
@@ -59,7 +59,7 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Optio
         builder.wake_by(failed.until);
         return None;
     }
-    if witnesses::may_be_replaced(builder, &info) {
+    if restored::doubted_by(builder).is_some() {
         return None;
     }
     let member = builder.group.primary_member()?;

@@ -259,11 +259,17 @@ fn due(
     info: &InstanceInfo,
 ) -> Instant {
     let is_joining = builder.group.members.get(&address).is_some_and(|member| member.joining);
+    let follows_replica = || {
+        let source = info.primary.and_then(|source| builder.info(source));
+        source.is_some_and(|(source, _)| source.role == Role::Replica && source.primary == Some(builder.group.primary))
+    };
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
         // A failover disconnected it, and was then called off.
         Deviation::WrongPrimary if builder.group.manages_minimum() && info.has_stepped_down() => 0,
+        // It has just joined through that replica, and confirms no write from there.
+        Deviation::WrongPrimary if builder.group.manages_minimum() && follows_replica() => 0,
         Deviation::WrongPrimary if builder.group.replicates_from_keeper(info) => keepers::UNLINKED_MS,
         // Others copy it.
         Deviation::WrongPrimary if builder.group.bridges.contains(&address) => 0,

@@ -70,7 +70,11 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
         if is_running {
             return wait(format!("the previous primary is still running at {}", group.primary));
         }
-        let min_replicas = group.active_durability().map_or(0, |record| record.minimum);
+        let min_replicas = match group.active_durability() {
+            // The backup does not show whether a failover has fenced this primary since.
+            Some(_) if group.unproven => group.config.confirming_replicas,
+            record => record.map_or(0, |record| record.minimum),
+        };
         StartStep::Reply(StartRole::Primary { min_replicas })
     })
 }
@@ -158,28 +162,35 @@ fn newer_replica(builder: &PlanBuilder<'_>, report: &StartReport, saved_at: Inst
         .chain(failed.map(|(address, _)| address))
         .copied();
     candidates.find(|address| {
-        let (Some(member), Some((info, _))) = (builder.group.members.get(address), builder.info(*address)) else {
-            return false;
-        };
-        let replica = ObservedReplica {
-            address: *address,
+        judge_replica(builder, *address, |replica| {
+            let info = replica.info;
+            let is_newer = match data::grade_data(builder, purpose, replica) {
+                Ok(DataGrade::Current) => true,
+                // The process that no node saw wrote the primary's files, but a copy of another source proves nothing.
+                Ok(DataGrade::Unverified) if info.primary != Some(builder.group.primary) => false,
+                Ok(DataGrade::Unverified) if age::gap(builder, replica) == Gap::None => true,
+                Ok(DataGrade::Recent | DataGrade::Incomplete | DataGrade::Behind | DataGrade::Unverified) => {
+                    age::current_until(builder, replica).is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
+                }
+                _ => false,
+            };
+            is_newer
+                && info.role == Role::Replica
+                && !age::is_from_files(builder, replica)
+                && home::check(builder, *address).is_ok()
+        })
+    })
+}
+
+/// Whether a replica has reported its INFO, and passes a test.
+fn judge_replica(builder: &PlanBuilder<'_>, address: Address, test: impl FnOnce(ObservedReplica<'_>) -> bool) -> bool {
+    let seen = builder.group.members.get(&address).zip(builder.info(address));
+    seen.is_some_and(|(member, (info, _))| {
+        test(ObservedReplica {
+            address,
             member,
             info: &info,
-        };
-        let is_newer = match data::grade_data(builder, purpose, replica) {
-            Ok(DataGrade::Current) => true,
-            // The process that no node saw wrote the primary's files, but a copy of another source proves nothing.
-            Ok(DataGrade::Unverified) if info.primary != Some(builder.group.primary) => false,
-            Ok(DataGrade::Unverified) if age::gap(builder, replica) == Gap::None => true,
-            Ok(DataGrade::Recent | DataGrade::Incomplete | DataGrade::Behind | DataGrade::Unverified) => {
-                age::current_until(builder, replica).is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
-            }
-            _ => false,
-        };
-        is_newer
-            && info.role == Role::Replica
-            && !age::is_from_files(builder, replica)
-            && home::check(builder, *address).is_ok()
+        })
     })
 }
 
@@ -188,16 +199,10 @@ fn newer_replica(builder: &PlanBuilder<'_>, report: &StartReport, saved_at: Inst
 fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> Option<StartStep> {
     builder.group.active_durability()?;
     let is_newer = |address: &Address| {
-        let (Some(member), Some((info, _))) = (builder.group.members.get(address), builder.info(*address)) else {
-            return false;
-        };
-        let replica = ObservedReplica {
-            address: *address,
-            member,
-            info: &info,
-        };
-        let until = age::current_until(builder, replica).filter(|_| !age::is_from_files(builder, replica));
-        info.role == Role::Replica && until.is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
+        judge_replica(builder, *address, |replica| {
+            let until = age::current_until(builder, replica).filter(|_| !age::is_from_files(builder, replica));
+            replica.info.role == Role::Replica && until.is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
+        })
     };
     let purpose = SelectionPurpose::Emptied;
     let selection = select(builder.input, builder.state, purpose, builder.now);

@@ -250,7 +250,8 @@ pub fn may_order(state: &State, visit: &Visit, info: &InstanceInfo, wall: Timest
                         JoinProgress::Ready | JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica
                     )
                 });
-            goes_on && group.failover.is_none() && group.members.contains_key(from) && is_fit
+            let may_attach = *from != group.primary || group.may_attach(visit.address);
+            goes_on && may_attach && group.failover.is_none() && group.members.contains_key(from) && is_fit
         }
         VisitOrder::Detach { run_id } => {
             info.run_id == *run_id && must_detach(state, (group, membership), visit.address, info)

@@ -158,7 +158,7 @@ impl Stage {
         match (self.relieved.get(&self.fleet.servers[who].address), &order) {
             (Some((_, true)), Order::Promote) => Order::TakeBack,
             (Some((to, _)), Order::ReplicaOf { primary, .. }) if *primary == STEPPED_DOWN => {
-                Order::StepDown { to: *to }
+                Order::StepDown { to: *to, saves: false }
             }
             (_, Order::ReplicaOf { primary, .. }) if *primary == STEPPED_DOWN => Order::Hold,
             _ => order,

@@ -122,8 +122,8 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
     // A connected replica can still confirm writes, and so can be ahead of the candidate in a moment.
     let is_settled = |address: &Address| {
         let witness = witnesses::witness(builder, record, *address);
-        let has = witnesses::witness(builder, record, candidate).and_then(|own| own.offset);
-        witness.is_some_and(|witness| witness.vouches && witness.offset <= has)
+        let has = witnesses::witness(builder, record, candidate).and_then(|own| own.progress);
+        witness.is_some_and(|witness| witness.vouches && witness.progress <= has)
     };
     let others = all.iter().filter(|address| **address != candidate).chain([&candidate]);
     let unsettled = others
@@ -234,13 +234,13 @@ fn is_attached(info: &InstanceInfo) -> bool {
 /// Disconnects a replica. Returns since when it has acknowledged nothing, once its order connection shows that: opening that connection
 /// has closed those on which an earlier order could still attach it again.
 fn disconnect(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Instant> {
-    builder
-        .group
-        .members
-        .get(&address)
-        .filter(|member| member.quarantine.is_none())?;
-    answer(builder, address)?;
-    let info = fresh_info(builder, address)?;
+    let (member, seen) = builder.group.members.get(&address).zip(answer(builder, address))?;
+    // A quarantined instance gets no orders, but may be disconnected already.
+    let info = match member.quarantine {
+        Some(_) if is_attached(&seen) => return None,
+        Some(_) => seen,
+        None => fresh_info(builder, address)?,
+    };
     if defects::is_on(Mutation::ReplicasNotDisconnected) {
         return Some(builder.attempt().entered_at);
     }

@@ -10,7 +10,7 @@ use cfgserver_model::{
     Address, Durability, DurabilityCheck, DurationMs, InstanceInfo, Instant, ReplicationPosition, Role,
 };
 
-use super::upkeep::is_due;
+use super::restored;
 use crate::planner::data::freshness::has_replicated;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returned_primary::InitialData;
@@ -32,6 +32,8 @@ pub enum Unconfirmed {
     Unidentified,
     /// This instance has later writes.
     Behind(Address),
+    /// The nodes were restored, and this member does not rule out a failover since the backup.
+    Restored(Address),
 }
 
 impl fmt::Display for Unconfirmed {
@@ -55,15 +57,32 @@ impl fmt::Display for Unconfirmed {
                 "waiting for the primary: a replica or sync tool without a known address may have confirmed writes",
             ),
             Self::Behind(address) => write!(f, "lacks writes that {address} may have confirmed"),
+            Self::Restored(address) => write!(
+                f,
+                "the nodes were restored, and {address} may have confirmed writes of a primary that the backup does not know"
+            ),
         }
     }
+}
+
+/// How far an instance has got in the group's history.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Progress {
+    #[default]
+    Nothing,
+    /// An offset in the stream of a former primary. Later streams have higher numbers.
+    Earlier { stream: usize, offset: u64 },
+    /// An offset in the primary's stream.
+    Present(u64),
 }
 
 /// What an instance shows about the primary's stream.
 #[derive(Clone, Copy)]
 pub(super) struct Witness {
-    /// How much of the stream it has; `None` for data of unknown age, as from an append-only file.
-    pub(super) offset: Option<u64>,
+    /// `None` for data of unknown age, as from an append-only file.
+    pub(super) progress: Option<Progress>,
+    /// What it showed before a full resync that broke off. Without keys, that resync may or may not have flushed it.
+    before_resync: Progress,
     /// The instance still has all that it has confirmed.
     pub(super) vouches: bool,
 }
@@ -89,9 +108,12 @@ fn in_stream(record: &Durability, position: Option<ReplicationPosition>) -> Opti
 
 /// Returns how much of the primary's stream an instance has, if that is its present stream.
 pub(super) fn offset_in_stream(record: &Durability, info: &InstanceInfo) -> Option<u64> {
-    // A full resync that broke off can leave the old offset without the data.
-    let is_flushed = info.keys == 0 && info.data_offset() != info.offset();
-    in_stream(record, info.position()).filter(|_| !is_flushed)
+    in_stream(record, info.position()).filter(|_| !is_flushed(info))
+}
+
+/// Whether a full resync that broke off may have left the old offset without the data.
+fn is_flushed(info: &InstanceInfo) -> bool {
+    info.keys == 0 && info.data_offset() != info.offset()
 }
 
 pub(super) fn witness(builder: &PlanBuilder<'_>, record: &Durability, address: Address) -> Option<Witness> {
@@ -104,33 +126,48 @@ pub(super) fn witness(builder: &PlanBuilder<'_>, record: &Durability, address: A
     let is_recorded = is_recorded || defects::is_on(Mutation::RestartedConfirmerVouches);
     if let Some(offset) = offset_in_stream(record, &info) {
         return Some(Witness {
-            offset: Some(offset),
+            progress: Some(Progress::Present(offset)),
+            before_resync: Progress::Nothing,
             vouches: is_recorded,
         });
     }
-    let is_earlier = in_stream(record, info.position()).is_none()
-        && info
-            .lineage
-            .as_ref()
-            .is_some_and(|its| is_earlier_stream(builder, record, &its.replid));
+    let in_earlier = |position: Option<ReplicationPosition>| {
+        let at = position.filter(|at| Some(&at.replid) != record.stream.as_ref())?;
+        let (stream, offset) = (earlier_stream(builder, record, &at.replid)?, at.offset);
+        Some(Progress::Earlier { stream, offset })
+    };
+    let earlier = in_earlier(info.position());
     // A sync with another process of the primary has replaced what it had.
-    let is_replaced = has_replicated(&info) && !is_earlier;
-    let has_loaded_earlier = info
-        .fork_position()
-        .is_some_and(|fork| is_earlier_stream(builder, record, &fork.replid));
-    let has_none = is_recorded || is_replaced || is_earlier || has_loaded_earlier || info.keys == 0;
+    let is_replaced = has_replicated(&info) && earlier.is_none();
+    let has_none = is_recorded || is_replaced || info.keys == 0;
+    let progress = in_stream(record, info.fork_position())
+        .map(Progress::Present)
+        .or(earlier.map(|progress| if is_flushed(&info) { Progress::Nothing } else { progress }))
+        .or(in_earlier(info.fork_position()))
+        .or(has_none.then_some(Progress::Nothing));
     Some(Witness {
-        offset: in_stream(record, info.fork_position()).or(has_none.then_some(0)),
+        progress,
+        before_resync: in_stream(record, info.position())
+            .map(Progress::Present)
+            .or(earlier)
+            .unwrap_or_default(),
         vouches: is_recorded && !is_replaced,
     })
 }
 
-fn is_earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<str>) -> bool {
-    let lineage = builder
-        .group
+/// Returns the place of a former primary's stream in the group's history.
+fn earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<str>) -> Option<usize> {
+    let (group, histories) = (builder.group, &builder.group.histories);
+    let lineage = group
         .primary_lineage()
         .filter(|lineage| Some(&lineage.replid) == record.stream.as_ref());
-    lineage.is_some_and(|lineage| lineage.replid2.as_ref() == Some(replid)) || builder.group.histories.contains(replid)
+    let is_last = lineage.is_some_and(|lineage| lineage.replid2.as_ref() == Some(replid));
+    let place = histories.iter().position(|known| known == replid);
+    place.or(is_last.then_some(histories.len()))
+}
+
+pub(super) fn is_earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<str>) -> bool {
+    earlier_stream(builder, record, replid).is_some()
 }
 
 /// Returns the instances whose acknowledgements may count for the primary: the confirmers, and any other replica that answers.
@@ -198,17 +235,22 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
     else {
         return Ok(());
     };
+    if let Some(member) = restored::doubted_by(builder) {
+        return Err(Unconfirmed::Restored(member));
+    }
     let own = witness(builder, record, candidate)
-        .and_then(|witness| witness.offset)
+        .and_then(|witness| witness.progress)
         .unwrap_or_default();
     let (mut absent, mut restarted, mut ahead, mut undated) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for address in possible_confirmers(builder, record) {
         match witness(builder, record, address) {
             None => absent.push(address),
-            Some(Witness { offset: None, .. }) => undated.push(address),
-            Some(Witness { offset, .. }) if offset > Some(own) && !defects::is_on(Mutation::LaggingCandidate) => {
+            Some(Witness { progress: None, .. }) => undated.push(address),
+            Some(Witness { progress, .. }) if progress > Some(own) && !defects::is_on(Mutation::LaggingCandidate) => {
                 ahead.push(address)
             }
+            Some(_) if has_more_of_same_stream(builder, address, candidate) => ahead.push(address),
+            Some(Witness { before_resync, .. }) if before_resync > own && address != candidate => undated.push(address),
             Some(Witness { vouches: false, .. }) => restarted.push(address),
             Some(_) => {}
         }
@@ -236,6 +278,18 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
     })
 }
 
+/// Whether a replica is ahead of another in a stream that is not on record, as that of a process of the primary that no node saw.
+fn has_more_of_same_stream(builder: &PlanBuilder<'_>, address: Address, other: Address) -> bool {
+    let position = |address| {
+        let info = answer(builder, address).filter(|info| has_replicated(info) && !is_flushed(info))?;
+        info.position()
+    };
+    let is_ahead = |(own, other): (ReplicationPosition, ReplicationPosition)| {
+        own.replid == other.replid && own.offset > other.offset
+    };
+    position(address).zip(position(other)).is_some_and(is_ahead) && !defects::is_on(Mutation::LaggingCandidate)
+}
+
 /// Whether a replica still has writes that it may have confirmed to a process of the primary other than this one.
 pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> bool {
     let record = builder
@@ -247,37 +301,21 @@ pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> boo
             .confirmers
             .keys()
             .filter_map(|address| witness(builder, record, *address));
-        witnesses.any(|witness| witness.vouches && witness.offset > Some(0))
+        witnesses.any(|witness| witness.vouches && witness.progress > Some(Progress::Present(0)))
     })
 }
 
-/// Whether the recorded primary may have been replaced after the backup from which the nodes were restored. That takes a fence, so one
-/// that accepts writes was not. Members that cannot rule it out are given up like any confirmer.
-pub(crate) fn may_be_replaced(builder: &mut PlanBuilder<'_>, primary: &InstanceInfo) -> bool {
-    let group = builder.group;
-    let Some(record) = group.active_durability().filter(|_| group.unproven) else {
-        return false;
-    };
-    let has_enough = !primary.needs_replicas || primary.acking_replicas.all >= group.config.confirming_replicas;
-    let may_have_gone_on = |info: Arc<InstanceInfo>| {
-        let streams = [group.primary_lineage(), primary.lineage.as_ref()];
-        let is_known = info.lineage.as_ref().is_some_and(|its| {
-            streams.iter().flatten().any(|known| known.replid == its.replid)
-                || is_earlier_stream(builder, record, &its.replid)
-        });
-        (info.keys > 0 || info.needs_replicas) && !is_known
-    };
-    let mut members = group.replicas().filter(|(_, member)| member.quarantine.is_none());
-    if primary.role == Role::Primary && has_enough
-        || !members.any(|(address, _)| answer(builder, *address).is_none_or(may_have_gone_on))
-    {
-        return false;
+/// Whether a master that others have made the primary may be named to clients. It may be a former primary, to which a restarted one has
+/// returned by an outdated configuration file.
+pub(crate) fn may_adopt(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> bool {
+    match builder.group.active_durability() {
+        None => true,
+        Some(_) if builder.group.unproven => restored::present_primary(builder) == Some(address),
+        Some(record) => {
+            in_stream(record, info.fork_position()).is_some()
+                || check(builder, DurabilityCheck::Surviving, address).is_ok()
+        }
     }
-    let until = group
-        .config
-        .accept_loss_after_ms
-        .map(|ms| builder.state.took_over_at.plus(ms));
-    !until.is_some_and(|until| is_due(builder, until))
 }
 
 /// Returns the confirmers that a failover would wait for, if the primary failed now. Empty if enough of the others can show

@@ -162,7 +162,7 @@ pub(crate) fn broken_rule(
         Order::Pause { .. } if address != group.primary => Some("writes are paused on the primary only"),
         Order::Pause { .. } if promoting.is_none() => Some("writes are paused before a promotion only"),
         Order::Pause { .. } | Order::Unpause => None,
-        Order::StepDown { to } | Order::Yield { to, .. } => {
+        Order::StepDown { to, .. } | Order::Yield { to, .. } => {
             let coordinated = promoting.filter(|open| open.kind == FailoverKind::Coordinated);
             let wanted = |open: &Failover| {
                 let candidate = open.candidate == *to && address != *to;

@@ -306,7 +306,9 @@ fn has_more(
             return false;
         }
         // What counts is the data of the replica that is ahead, even if that has no key left.
-        if let Err(Unconfirmed::Behind(_)) = witnesses::check(builder, DurabilityCheck::Surviving, rival.address) {
+        if let Err(Unconfirmed::Behind(ahead)) = witnesses::check(builder, DurabilityCheck::Surviving, rival.address)
+            && builder.info(ahead).is_some_and(|(info, _)| info.keys == 0)
+        {
             return false;
         }
         // The replica is proven to have every confirmed write, and the primary's files show no position.

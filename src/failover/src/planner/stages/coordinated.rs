@@ -328,8 +328,8 @@ fn pause_and_step_down(
                 if let Some(why) = unfit_at_end(builder, failover, run_id) {
                     return PromotionGate::Abort(why);
                 }
-                let to = failover.candidate;
-                builder.order(primary, run_id, Order::StepDown { to });
+                let (to, saves) = (failover.candidate, builder.group.manages_minimum());
+                builder.order(primary, run_id, Order::StepDown { to, saves });
                 PromotionGate::Wait
             }
             waits => waits,

@@ -313,15 +313,15 @@ impl PlannedWorkReconciler {
                 Some(why) => row.waits.push(why),
                 None => self.begin_copy(fleet, of, address, busy, row),
             },
-            JoinProgress::SyncedFromReplica => {
+            // With `confirming-replicas` it becomes a member first: a failover would wait for a confirmer that no node monitors.
+            JoinProgress::SyncedFromReplica if !group.manages_minimum() => {
                 row.phase = MembersPhase::Copying;
                 if let Some(fault) = out_of_sync(group, seen, group.primary) {
                     return row.waits.push(format!("the primary {}: {fault}", group.primary));
                 }
-                let (run_id, from) = (joining.run_id.clone(), group.primary);
-                self.visit(fleet, group.id, address, VisitOrder::Copy { run_id, from });
+                self.order_copy(fleet, group, (address, joining), group.primary);
             }
-            JoinProgress::InSync => {
+            JoinProgress::SyncedFromReplica | JoinProgress::InSync => {
                 if let Some(fault) = out_of_sync(group, seen, group.primary) {
                     return row.waits.push(format!("the primary {}: {fault}", group.primary));
                 }
@@ -392,8 +392,31 @@ impl PlannedWorkReconciler {
         busy.insert(address.ip, group.id);
         busy.insert(from.ip, group.id);
         if let Some(joining) = membership.joining.get(&address) {
+            self.order_copy(fleet, group, (address, joining), from);
+        }
+    }
+
+    /// Points a joining instance at a member. With `confirming-replicas`, the log must know it before it can confirm writes.
+    fn order_copy(
+        &mut self,
+        fleet: &mut ReconcilePass<'_>,
+        group: &Group,
+        (address, joining): (Address, &JoiningInstance),
+        from: Address,
+    ) {
+        if from != group.primary || group.may_attach(address) {
             let run_id = joining.run_id.clone();
-            self.visit(fleet, group.id, address, VisitOrder::Copy { run_id, from });
+            return self.visit(fleet, group.id, address, VisitOrder::Copy { run_id, from });
+        }
+        if let Some(record) = group.active_durability()
+            && self.outsiders.committed.is_due(group.id, group.version, fleet.now)
+        {
+            let mut record = Box::new(record.clone());
+            record.confirmers.entry(address).or_default();
+            let (group, on) = (group.id, group.version);
+            fleet
+                .steps
+                .push(PlannedStep::Commit(Command::Durability { group, on, record }));
         }
     }
 

@@ -8,7 +8,10 @@ use crate::planner::state::{OrderLinkState, PlannerState};
 use crate::planner::testing::scene;
 
 const SOON: Instant = Instant(NOW.0 + 10);
-const STEP_DOWN: Order = Order::StepDown { to: CANDIDATE };
+const STEP_DOWN: Order = Order::StepDown {
+    to: CANDIDATE,
+    saves: false,
+};
 const PAUSE: Order = Order::Pause { ms: PAUSE_MS };
 const YIELD: Order = Order::Yield {
     to: CANDIDATE,

@@ -1,0 +1,137 @@
+//! Finds the primary after the nodes were restored. The backup may be older than any number of failovers, so its record proves nothing:
+//! the members must show that no later primary exists. Until they do, no instance is named, promoted or attached.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Durability, InstanceInfo, Instant, Member, Role};
+
+use super::witnesses::{answer, is_earlier_stream};
+use crate::planner::data::freshness::has_replicated;
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::{PlannerInput, PlannerState};
+
+/// Returns the record of a group with `confirming-replicas` whose primary has not been confirmed since a restore.
+fn unproven<'a>(builder: &PlanBuilder<'a>) -> Option<&'a Durability> {
+    builder.group.active_durability().filter(|_| builder.group.unproven)
+}
+
+fn members<'a>(builder: &PlanBuilder<'a>) -> impl Iterator<Item = (Address, &'a Member)> + use<'a> {
+    let members = builder.group.members.iter();
+    members.filter_map(|(address, member)| member.quarantine.is_none().then_some((*address, member)))
+}
+
+/// Returns the master that no failover can have replaced, if there is exactly one.
+pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
+    let (group, record) = (builder.group, unproven(builder)?);
+    let is_present = |(address, member): &(Address, &Member)| {
+        let Some(info) = answer(builder, *address).filter(|info| info.role == Role::Primary) else {
+            return false;
+        };
+        let is_followed = info
+            .replicas
+            .iter()
+            .any(|line| group.members.contains_key(&line.address));
+        // A failover leaves the old primary with a minimum, and with fewer replicas than that.
+        let has_no_minimum = !member.was_restarted(&info) && !info.needs_replicas;
+        if is_followed && (has_no_minimum || info.acking_replicas.all >= group.config.confirming_replicas) {
+            return true;
+        }
+        if *address == group.primary {
+            return has_no_minimum;
+        }
+        let is_promoted = !member.was_restarted(&info) || is_followed && info.acking_replicas.all > 0;
+        let mut others = members(builder).filter(|(other, _)| other != address);
+        is_promoted
+            && !has_recorded_stream(builder, record, &info)
+            && others.all(|(other, member)| {
+                answer(builder, other).is_some_and(|its| precedes(builder, record, (other, member, &its), &info))
+            })
+    };
+    match Vec::from_iter(members(builder).filter(is_present)).as_slice() {
+        [(only, _)] => Some(*only),
+        _ => None,
+    }
+}
+
+/// Returns a member that may be, or have followed, a primary that the backup does not know.
+pub(crate) fn doubted_by(builder: &PlanBuilder<'_>) -> Option<Address> {
+    let (group, record) = (builder.group, unproven(builder)?);
+    if present_primary(builder) == Some(group.primary) {
+        return None;
+    }
+    let primary = answer(builder, group.primary).filter(|info| info.role == Role::Primary);
+    let may_have_gone_on = |(address, member): &(Address, &Member)| match answer(builder, *address) {
+        Some(info) if *address == group.primary && info.role == Role::Primary => false,
+        Some(info) => {
+            let follows_it = primary.as_ref().is_some_and(|primary| has_same_stream(&info, primary));
+            !follows_it && !is_as_recorded(builder, record, member, &info)
+        }
+        // A failover of the recorded primary rests on the other members.
+        None => *address != group.primary,
+    };
+    members(builder).find(may_have_gone_on).map(|(address, _)| address)
+}
+
+/// Like [`doubted_by`], for `status`.
+pub fn member_that_may_have_gone_on(input: &PlannerInput<'_>, now: Instant) -> Option<Address> {
+    doubted_by(&PlanBuilder::new(input, &PlannerState::new(now), now))
+}
+
+/// Whether a member shows no confirmed write, and accepts no write, that the backup does not account for.
+fn is_as_recorded(builder: &PlanBuilder<'_>, record: &Durability, member: &Member, info: &InstanceInfo) -> bool {
+    if info.role == Role::Primary {
+        // What a restarted master had confirmed, its replicas show.
+        return has_recorded_stream(builder, record, info) || member.was_restarted(info) && is_fenced(info);
+    }
+    let is_disconnected = info.has_stepped_down() || info.is_detached();
+    let follows_member = info
+        .primary
+        .is_some_and(|source| builder.group.members.contains_key(&source));
+    if has_recorded_stream(builder, record, info) {
+        return is_disconnected || follows_member;
+    }
+    // A restart from an append-only file, or without data, draws a new id. The configuration file still names the last primary.
+    let has_only_loaded = !has_replicated(info) && member.was_restarted(info);
+    has_only_loaded && info.primary == Some(builder.group.primary)
+}
+
+/// Whether a member has no confirmed write that `master` lacks, and accepts no write.
+fn precedes(
+    builder: &PlanBuilder<'_>,
+    record: &Durability,
+    (address, member, info): (Address, &Member, &InstanceInfo),
+    master: &InstanceInfo,
+) -> bool {
+    let fork = master.fork_position();
+    let on_parent = info
+        .position()
+        .zip(fork)
+        .filter(|(own, fork)| own.replid == fork.replid);
+    match (info.role, on_parent) {
+        (Role::Primary, Some(_)) => is_fenced(info),
+        (Role::Primary, None) => {
+            let is_former = address != builder.group.primary && has_recorded_stream(builder, record, info);
+            is_former || is_fenced(info) && is_as_recorded(builder, record, member, info)
+        }
+        (Role::Replica, Some((own, fork))) => own.offset <= fork.offset,
+        (Role::Replica, None) => has_same_stream(info, master) || is_as_recorded(builder, record, member, info),
+    }
+}
+
+fn is_fenced(master: &InstanceInfo) -> bool {
+    master.needs_replicas && master.acking_replicas.all == 0
+}
+
+fn stream(info: &InstanceInfo) -> Option<&Arc<str>> {
+    info.lineage.as_ref().map(|lineage| &lineage.replid)
+}
+
+fn has_same_stream(one: &InstanceInfo, other: &InstanceInfo) -> bool {
+    stream(one) == stream(other)
+}
+
+/// Whether an instance is in the recorded primary's stream, or in an earlier one.
+fn has_recorded_stream(builder: &PlanBuilder<'_>, record: &Durability, info: &InstanceInfo) -> bool {
+    stream(info)
+        .is_none_or(|replid| record.stream.as_ref() == Some(replid) || is_earlier_stream(builder, record, replid))
+}
