@@ -31,10 +31,18 @@ impl Confirmed {
         let Some((write, at)) = lost.next() else {
             return Ok(());
         };
-        if Exemption::Race.applies(
-            scene,
-            self.contested.iter().any(|write| fleet.has_write(primary, *write)),
-        ) {
+        let is_contested = self.contested.iter().any(|write| fleet.has_write(primary, *write));
+        // Without a position in INFO, a master that has loaded an emptied data set looks like one that has lost its data.
+        let seems_lost = |who: Index| {
+            let server = &fleet.servers[who];
+            server.is_primary()
+                && server.starts > 1
+                && !server.was_in_sync
+                && !server.shows_origin()
+                && fleet.keys(who) == 0
+        };
+        let is_hidden = (0..fleet.servers.len()).all(|who| !fleet.has_write(who, *write) || seems_lost(who));
+        if Exemption::Race.applies(scene, is_contested || is_hidden) {
             return Ok(());
         }
         let (name, ago) = (&fleet.servers[primary].name, scene.now() - at);

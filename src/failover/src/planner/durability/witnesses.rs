@@ -290,7 +290,7 @@ fn has_more_of_same_stream(builder: &PlanBuilder<'_>, address: Address, other: A
     position(address).zip(position(other)).is_some_and(is_ahead) && !defects::is_on(Mutation::LaggingCandidate)
 }
 
-/// Whether a replica still has writes that it may have confirmed to a process of the primary other than this one.
+/// Whether a replica may still have writes that it may have confirmed to a process of the primary other than this one.
 pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> bool {
     let record = builder
         .group
@@ -302,6 +302,7 @@ pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> boo
             .keys()
             .filter_map(|address| witness(builder, record, *address));
         witnesses.any(|witness| witness.vouches && witness.progress > Some(Progress::Present(0)))
+            || check(builder, DurabilityCheck::Surviving, builder.group.primary).is_err()
     })
 }
 

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::{self, FleetLookup};
 use cfgserver_model::text::count;
-use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, OrderBy, Role};
+use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, OrderBy, Role, Verdict};
 use cfgserver_state::{HalfData, MembersChange};
 
 use super::pace::ResyncRate;
@@ -378,6 +378,15 @@ impl PlannedWorkReconciler {
             member.quarantine.is_none() && incomplete_data_reason(group, seen, **address).is_none()
         });
         let mut sources: Vec<Address> = in_sync.map(|(address, _)| *address).collect();
+        // With `confirming-replicas`, failovers would wait for an instance that syncs from the primary, and no node monitors it yet.
+        let is_up = |address: &Address| seen.get(address).is_some_and(|seen| seen.verdict == Verdict::Up);
+        let has_replicas = group.active_durability().is_some_and(|record| record.minimum > 0)
+            && group
+                .replicas()
+                .any(|(address, member)| member.quarantine.is_none() && is_up(address));
+        if sources.is_empty() && has_replicas {
+            return row.waits.push("no replica is in sync yet".to_owned());
+        }
         sources.extend(sources.is_empty().then_some(group.primary));
         // A copy from another region would cross the link between them.
         sources.order_by_key(|source| {
