@@ -97,7 +97,7 @@ pub enum OrderKind {
     CancelMigration(AtomicMigrationProtocol),
     /// `CLUSTER BUMPEPOCH`, to a primary.
     BumpEpoch,
-    /// `CLIENT PAUSE` of writes, to a replica.
+    /// `CLIENT PAUSE` of writes, to a replica that may replace a migration's source.
     HoldWrites,
     /// `CLIENT UNPAUSE`, to a former primary.
     ReleaseWrites,
@@ -194,10 +194,11 @@ impl OrderKind {
                     let is_loaded = matches!(info.loaded, LoadedKeys::Snapshot(keys) if keys >= info.keys);
                     !is_replica && is_loaded && !info.loading && info.replicas.is_empty()
                 }
-                Self::CopyAgain(_) | Self::HoldWrites | Self::ReleaseWrites => is_replica,
+                Self::CopyAgain(_) | Self::ReleaseWrites => is_replica,
                 Self::Migrate { .. } | Self::CancelMigration(_) | Self::Inherit { .. } | Self::BumpEpoch => !is_replica,
                 Self::Reset => is_replica || info.keys == 0,
-                Self::Meet { .. } | Self::Forget(_) => true,
+                // A replica that has won its election meanwhile needs the pause most.
+                Self::HoldWrites | Self::Meet { .. } | Self::Forget(_) => true,
             }
     }
 }

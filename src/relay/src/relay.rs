@@ -410,7 +410,8 @@ impl Relay {
     /// would be copied in the wrong direction. The next relay handles in-flight writes as after any
     /// restart.
     fn hand_over(&mut self) {
-        let is_settled = self.unsettled.is_empty() && self.filling() == FillMode::No;
+        let is_settled =
+            self.unsettled.is_empty() && !self.to_follower.may_be_refused() && self.filling() == FillMode::No;
         if self.hands_over && is_settled && self.is_current() && !self.has_backlog() && !self.flights.is_spilled() {
             let mark = &mut self.to_follower.mark;
             (mark.term, mark.is_decider) = (mark.term + 1, true);

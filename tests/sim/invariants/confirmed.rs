@@ -16,7 +16,7 @@ pub(super) struct Confirmed {
     succession: Succession,
     /// The confirmed writes, with when each was confirmed.
     writes: Vec<(Position, u64)>,
-    /// The writes that a restarted primary lacked when it went on. Whichever history wins, confirmed writes are lost.
+    /// The writes that a restarted primary lacked when it went on, with a write or a replica. Whichever history wins, confirmed writes are lost.
     contested: Vec<Position>,
 }
 
@@ -64,6 +64,21 @@ impl Invariant for Confirmed {
             self.writes.clear();
         }
         let wanted = the_group(&scene.state()).config.confirming_replicas;
+        if let Some(primary) = self
+            .succession
+            .primary()
+            .filter(|who| self.succession.is_restarted_primary(scene, *who))
+        {
+            let accepts = matches!(fact, Fact::WriteAccepted { server } if *server == primary);
+            if accepts || fleet.streaming_from(primary).next().is_some() {
+                let lacked = self
+                    .writes
+                    .extract_if(.., |(write, _)| !fleet.has_write(primary, *write));
+                let known = self.contested.len();
+                self.contested.extend(lacked.map(|(write, _)| write));
+                Exemption::Race.applies(scene, self.contested.len() > known);
+            }
+        }
         match fact {
             Fact::WriteConfirmed {
                 server,
@@ -82,15 +97,6 @@ impl Invariant for Confirmed {
                     Some(successor) => self.require_all(scene, successor),
                     None => Ok(()),
                 }
-            }
-            Fact::WriteAccepted { server } if self.succession.is_restarted_primary(scene, *server) => {
-                let lacked = self
-                    .writes
-                    .extract_if(.., |(write, _)| !fleet.has_write(*server, *write));
-                let known = self.contested.len();
-                self.contested.extend(lacked.map(|(write, _)| write));
-                Exemption::Race.applies(scene, self.contested.len() > known);
-                Ok(())
             }
             Fact::Committed {
                 command, before, after, ..

@@ -100,7 +100,9 @@ impl Invariant for LastCopy {
         Ok(())
     }
 
-    fn at_the_end(&mut self, _scene: &dyn Scene) -> Result<(), String> {
+    fn at_the_end(&mut self, scene: &dyn Scene) -> Result<(), String> {
+        // A group that an operator has removed gets no more reports.
+        self.unreported.retain(|group, _| scene.state().group(*group).is_some());
         self.unreported.values().next().cloned().map_or(Ok(()), Err)
     }
 }

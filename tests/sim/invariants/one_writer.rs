@@ -55,7 +55,7 @@ impl Succession {
         has_changed || has_exception
     }
 
-    /// The exception of the promises: a replica that was given up returns to a primary behind a partition.
+    /// The exception of the promises: a replica that was given up returns to a primary that is behind a partition, or has been replaced.
     fn observe_returns(&mut self, scene: &dyn Scene, group: &Group) -> bool {
         let (fleet, now) = (scene.fleet(), scene.now());
         let mut has_exception = false;
@@ -67,13 +67,18 @@ impl Succession {
             let away_ms = now - self.streamed_at.insert(who, now).unwrap_or(now);
             let was_given_up = group.config.accept_loss_after_ms.is_some_and(|ms| away_ms >= ms);
             let answers = |node| scene.received(node, group.id, fleet.servers[from].address).is_answering;
-            if was_given_up && super::leader(scene).is_none_or(|leader| !answers(leader)) {
+            let is_former = fleet.servers[from].is_primary() && self.successor_of(from).is_some();
+            if was_given_up && (is_former || super::leader(scene).is_none_or(|leader| !answers(leader))) {
                 scene.judges("exception: a replica that was given up returns unseen");
                 has_exception = true;
                 self.unpromised.push(from);
             }
         }
         has_exception
+    }
+
+    pub(super) fn primary(&self) -> Option<Index> {
+        self.primary
     }
 
     pub(super) fn is_promised(&self, server: Index) -> bool {

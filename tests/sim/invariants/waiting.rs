@@ -30,7 +30,7 @@ fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> b
     let has_less =
         others().any(|who| fleet.missed_writes(primary, who).is_some() || fleet.keys(who) > fleet.keys(primary));
     let is_retired = |server: &Server| server.follows.is_some_and(|source| source.ip.is_loopback());
-    let has_lost_one = others().any(|who| fleet.servers[who].starts > 1)
+    let has_lost_one = others().any(|who| fleet.servers[who].starts > 1 || fleet.servers[who].place_lost)
         || fleet.servers.iter().any(is_retired)
         || instance.starts > 2;
     let is_ahead_of_all = |who: Index| {
@@ -49,17 +49,17 @@ fn has_vanished_while_alone(scene: &dyn Scene, group: &Group, primary: Index) ->
 }
 
 /// The nodes were restored, no master has as many replicas as the setting asks for, and either a restart has cut the trail of replication
-/// ids, or one of two masters has kept a replica.
+/// ids, one of two masters has kept a replica, or a switch was under way and left no master.
 fn has_changed_since_the_backup(scene: &dyn Scene, group: &Group) -> bool {
     let fleet = scene.fleet();
     let is_at_home = |who: Index| fleet.member(group, fleet.servers[who].address) == Some(who);
     let is_complete = |who: Index| {
         let replicas = fleet.streaming_from(who).filter(|replica| is_at_home(*replica)).count();
-        is_at_home(who) && fleet.servers[who].is_primary() && replicas >= group.config.confirming_replicas as usize
+        replicas >= group.config.confirming_replicas as usize
     };
     let has_restarted = fleet.servers.iter().any(|server| server.starts > 1);
-    let masters =
-        Vec::from_iter((0..fleet.servers.len()).filter(|who| is_at_home(*who) && fleet.servers[*who].is_primary()));
+    let masters = (0..fleet.servers.len()).filter(|who| is_at_home(*who) && fleet.servers[*who].is_primary());
+    let masters = Vec::from_iter(masters);
     let is_split = masters.len() > 1 && masters.iter().any(|who| fleet.streaming_from(*who).next().is_some());
-    group.unproven && (has_restarted || is_split) && !(0..fleet.servers.len()).any(is_complete)
+    group.unproven && (has_restarted || is_split || masters.is_empty()) && !masters.into_iter().any(is_complete)
 }

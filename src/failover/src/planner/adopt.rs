@@ -60,11 +60,19 @@ fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
 /// Detects a manual switch, in which the recorded primary replicates from a member that is a
 /// master, and returns the command to adopt it.
 pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> {
-    let followed = builder.info(builder.group.primary).and_then(|(info, _)| info.primary);
-    match followed {
+    match primary_as_replica(builder)?.primary {
         Some(address) if is_master(builder, address) => adopt(builder, address),
         _ => None,
     }
+}
+
+/// Returns the INFO in which the recorded primary reports `role:slave`. Before its promotion it was a replica of the former primary, so
+/// INFO from then does not count.
+pub(super) fn primary_as_replica(builder: &PlanBuilder<'_>) -> Option<Arc<InstanceInfo>> {
+    let primary = builder.group.primary;
+    let is_current = builder.is_connected(primary) && seen_since_the_last_switch(builder, primary);
+    let (info, _) = builder.info(primary).filter(|_| is_current)?;
+    (info.role == Role::Replica).then_some(info)
 }
 
 /// Detects the one member that an operator has promoted since the primary was lost, and returns the command to adopt it.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use cfgserver_model::{Address, CollectMap, InstanceInfo, Member, ReplicationPosition, Role, StaleReason};
 use cfgserver_state::Command;
 
-use crate::planner::adopt::{adopt, as_master};
+use crate::planner::adopt::{adopt, as_master, primary_as_replica};
 use crate::planner::data::freshness::SIMULTANEOUS_MS;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{related, same_replid, was_primary};
@@ -26,9 +26,7 @@ type ObservedMember<'a> = (Address, &'a Member, Arc<InstanceInfo>);
 /// other evidence of which instance has the group's data: the current primary was never observed in
 /// sync with the recorded one, and restarts have ended the recorded replication histories.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
-    let primary = builder.group.primary;
-    let info = builder.info(primary).filter(|_| builder.is_connected(primary));
-    let (copy, _) = info.filter(|(info, _)| info.role == Role::Replica && !info.loading)?;
+    let copy = primary_as_replica(builder).filter(|info| !info.loading)?;
     let mut replicas = builder.group.replicas();
     let source = replicas.find(|(address, member)| {
         let master = as_master(builder, **address, member);

@@ -31,6 +31,8 @@ pub(super) struct Outbox {
     window_bytes: usize,
     /// The shortest time in which a batch has appeared in the stream.
     fastest_ms: u64,
+    /// The last batch with a write that is refused if its key is missing, because the key's expiry is unknown.
+    refusable: Option<u64>,
 }
 
 impl Outbox {
@@ -45,10 +47,14 @@ impl Outbox {
             sent_bytes: 0,
             window_bytes: WINDOW_BYTES_MIN,
             fastest_ms: u64::MAX,
+            refusable: None,
         }
     }
 
     pub(super) fn push(&mut self, step: BatchStep) {
+        if matches!(step, BatchStep::RunPartial(_, None)) {
+            self.refusable = Some(self.mark.stamp.batch + 1);
+        }
         self.open_bytes += step.bytes();
         self.steps.push(step);
     }
@@ -77,6 +83,15 @@ impl Outbox {
 
     pub(super) fn has_steps(&self) -> bool {
         !self.steps.is_empty()
+    }
+
+    /// Whether a write is open or in flight that the other side may refuse, and so leave its key unsettled.
+    pub(super) fn may_be_refused(&self) -> bool {
+        let oldest = self
+            .sent
+            .front()
+            .map_or(self.mark.stamp.batch + 1, |(batch, ..)| *batch);
+        self.refusable.is_some_and(|batch| batch >= oldest)
     }
 
     pub(super) fn is_full(&self, batch_bytes: usize) -> bool {

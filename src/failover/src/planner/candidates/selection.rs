@@ -243,6 +243,17 @@ fn waiting_reason(
 /// Ranks no replica below one that has less of the same stream: gaps are estimates, and a full sync drops the second replication id.
 /// Offsets are exact.
 fn align_with_offsets(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
+    // These grades estimate which writes a replica has. A full resync may flush them at any moment.
+    for place in 0..fit.len() {
+        let (rank, _, info) = &fit[place];
+        if matches!(rank.grade, DataGrade::Recent | DataGrade::Behind) && !info.sync_in_progress {
+            let with_less = fit.iter().filter(|(other, _, its)| {
+                let is_comparable = same_replid(its.lineage.as_ref(), info.lineage.as_ref());
+                is_comparable && its.data_offset() < info.data_offset() && other.grade < rank.grade
+            });
+            fit[place].0.grade = with_less.map(|(other, ..)| other.grade).min().unwrap_or(rank.grade);
+        }
+    }
     for place in 0..fit.len() {
         let (rank, _, info) = &fit[place];
         let has_less = |(other, _, its): &&(Rank, Address, Arc<InstanceInfo>)| {

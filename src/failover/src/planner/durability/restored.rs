@@ -10,6 +10,8 @@ use crate::planner::data::freshness::has_replicated;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::{PlannerInput, PlannerState};
 
+type Master<'a> = (Address, &'a Member, Arc<InstanceInfo>);
+
 /// Returns the record of a group with `confirming-replicas` whose primary has not been confirmed since a restore.
 fn unproven<'a>(builder: &PlanBuilder<'a>) -> Option<&'a Durability> {
     builder.group.active_durability().filter(|_| builder.group.unproven)
@@ -20,35 +22,41 @@ fn members<'a>(builder: &PlanBuilder<'a>) -> impl Iterator<Item = (Address, &'a 
     members.filter_map(|(address, member)| member.quarantine.is_none().then_some((*address, member)))
 }
 
-/// Returns the master that no failover can have replaced, if there is exactly one.
+/// Returns the master that no failover can have replaced, by the strongest proof that holds for any master.
 pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
     let (group, record) = (builder.group, unproven(builder)?);
-    let is_present = |(address, member): &(Address, &Member)| {
-        let Some(info) = answer(builder, *address).filter(|info| info.role == Role::Primary) else {
-            return false;
-        };
+    let masters = Vec::from_iter(members(builder).filter_map(|(address, member)| {
+        let info = answer(builder, address).filter(|info| info.role == Role::Primary)?;
+        Some((address, member, info))
+    }));
+    let replicas = |info: &InstanceInfo| {
         let is_followed = info
             .replicas
             .iter()
             .any(|line| group.members.contains_key(&line.address));
-        // A failover leaves the old primary with a minimum, and with fewer replicas than that.
-        let has_no_minimum = !member.was_restarted(&info) && !info.needs_replicas;
-        if is_followed && (has_no_minimum || info.acking_replicas.all >= group.config.confirming_replicas) {
-            return true;
-        }
-        if *address == group.primary {
-            return has_no_minimum;
-        }
-        let is_promoted = !member.was_restarted(&info) || is_followed && info.acking_replicas.all > 0;
+        if is_followed { info.acking_replicas.all } else { 0 }
+    };
+    // A failover leaves the old primary with a minimum, and with fewer replicas than that.
+    let is_complete = |(_, _, info): &Master<'_>| replicas(info) >= group.config.confirming_replicas;
+    let was_never_fenced = |(address, member, info): &Master<'_>| {
+        !member.was_restarted(info) && !info.needs_replicas && (*address == group.primary || replicas(info) > 0)
+    };
+    let is_last = |(address, member, info): &Master<'_>| {
+        let is_promoted = !member.was_restarted(info) || replicas(info) > 0;
         let mut others = members(builder).filter(|(other, _)| other != address);
-        is_promoted
-            && !has_recorded_stream(builder, record, &info)
+        *address != group.primary
+            && is_promoted
+            && !has_recorded_stream(builder, record, info)
             && others.all(|(other, member)| {
-                answer(builder, other).is_some_and(|its| precedes(builder, record, (other, member, &its), &info))
+                answer(builder, other).is_some_and(|its| precedes(builder, record, (other, member, &its), info))
             })
     };
-    match Vec::from_iter(members(builder).filter(is_present)).as_slice() {
-        [(only, _)] => Some(*only),
+    let proofs: [&dyn Fn(&Master<'_>) -> bool; 3] = [&is_complete, &was_never_fenced, &is_last];
+    let mut proven = proofs
+        .iter()
+        .map(|proof| Vec::from_iter(masters.iter().filter(|master| proof(master))));
+    match proven.find(|proven| !proven.is_empty())?.as_slice() {
+        [(only, ..)] => Some(*only),
         _ => None,
     }
 }

@@ -11,6 +11,7 @@ use cfgserver_model::{
 };
 
 use super::restored;
+use crate::planner::adopt::primary_as_replica;
 use crate::planner::data::freshness::has_replicated;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returned_primary::InitialData;
@@ -196,10 +197,7 @@ pub(super) fn possible_confirmers(builder: &PlanBuilder<'_>, record: &Durability
 
 /// Returns the INFO of a recorded primary that answers as a replica, and so takes no writes.
 fn demoted_primary(builder: &PlanBuilder<'_>) -> Option<Arc<InstanceInfo>> {
-    let (info, _) = builder
-        .info(builder.group.primary)
-        .filter(|_| builder.is_connected(builder.group.primary))?;
-    (info.role == Role::Replica && !info.loading).then_some(info)
+    primary_as_replica(builder).filter(|info| !info.loading)
 }
 
 /// Returns what a failover for this purpose has to show.

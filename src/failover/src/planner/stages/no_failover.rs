@@ -149,6 +149,10 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         builder.wake_by(builder.now.plus(held_ms));
         return;
     }
+    // The votes may be from before a switch by hand.
+    if let Some(command) = adopt::followed_by_primary(builder) {
+        return builder.propose(command);
+    }
     // A demoted primary is no agreed outage: INFO of its replicas was read when the new role was noticed.
     let agreed_at = builder.state.agreed_at;
     if agreed_at.is_some_and(|at| waits_for_info(builder, fresh_since(at), at.plus(FRESH_INFO_MS))) {
