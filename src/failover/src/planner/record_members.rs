@@ -52,13 +52,19 @@ fn learn(builder: &PlanBuilder<'_>, members: BTreeMap<Address, Member>) -> Comma
     Command::Learn { group, on, members }
 }
 
-/// Proposes the records of replicas that have finished their first sync. The selection passes over them until then.
+/// Proposes the records of replicas that have finished their first sync, or have restarted with keys. The selection passes over them until then.
 pub(super) fn plan_new_copies(builder: &mut PlanBuilder<'_>) {
-    if builder.group.replicas().all(|(_, replica)| replica.synced) {
+    let has_restarted = |address: &Address| {
+        let seen = builder.group.members.get(address).zip(builder.info(*address));
+        *address != builder.group.primary
+            && seen.is_some_and(|(member, (info, _))| member.was_restarted(&info) && info.keys > 0)
+    };
+    let restarted = Vec::from_iter(builder.group.members.keys().copied().filter(has_restarted));
+    if restarted.is_empty() && builder.group.replicas().all(|(_, replica)| replica.synced) {
         return;
     }
     let mut members = changed_members(builder);
-    members.retain(|address, updated| is_new_copy(builder.group, *address, updated));
+    members.retain(|address, updated| restarted.contains(address) || is_new_copy(builder.group, *address, updated));
     if !members.is_empty() {
         builder.propose(learn(builder, members));
     }

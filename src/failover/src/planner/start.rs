@@ -204,6 +204,14 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
             replica.info.role == Role::Replica && until.is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
         })
     };
+    let is_loading = |address: &Address| {
+        builder.is_connected(*address) && builder.info(*address).is_some_and(|(info, _)| info.loading)
+    };
+    if let Some(address) = replicas(builder).map(|(address, _)| *address).find(is_loading) {
+        return Some(wait(format!(
+            "{address} is loading its data, which may be newer than this primary's"
+        )));
+    }
     let purpose = SelectionPurpose::Emptied;
     let selection = select(builder.input, builder.state, purpose, builder.now);
     if let Some(to) = selection

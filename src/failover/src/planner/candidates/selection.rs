@@ -12,6 +12,7 @@ use cfgserver_model::{
     Address, CollectMap, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict,
 };
 
+use crate::planner::adopt::primary_as_replica;
 use crate::planner::candidates::eligibility::Ineligible;
 use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
 use crate::planner::candidates::release::needs_upgrade;
@@ -150,6 +151,8 @@ impl Selection {
 struct Rank {
     /// Worse data is promoted only if there is no other candidate.
     grade: DataGrade,
+    /// A master from which the recorded primary replicates has its writes, and later ones. Others come after it.
+    not_followed: bool,
     /// Among replicas that lack writes, the one that lacks the fewest wins, whatever its priority.
     gap: Gap,
     /// A stray master may have different data, so it is a last resort.
@@ -246,7 +249,8 @@ fn align_with_offsets(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
     // These grades estimate which writes a replica has. A full resync may flush them at any moment.
     for place in 0..fit.len() {
         let (rank, _, info) = &fit[place];
-        if matches!(rank.grade, DataGrade::Recent | DataGrade::Behind) && !info.sync_in_progress {
+        if matches!(rank.grade, DataGrade::Recent | DataGrade::Behind | DataGrade::Uncertain) && !info.sync_in_progress
+        {
             let with_less = fit.iter().filter(|(other, _, its)| {
                 let is_comparable = same_replid(its.lineage.as_ref(), info.lineage.as_ref());
                 is_comparable && its.data_offset() < info.data_offset() && other.grade < rank.grade
@@ -391,6 +395,8 @@ fn rank(
     let has_gap = matches!(grade, DataGrade::Behind | DataGrade::Unverified | DataGrade::Stale);
     Rank {
         grade,
+        not_followed: info.role != Role::Primary
+            || primary_as_replica(builder).is_none_or(|primary| primary.primary != Some(address)),
         gap: if has_gap {
             age::gap(builder, ObservedReplica { address, member, info })
         } else {
