@@ -36,6 +36,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "joined",
     command: "scripts/sim --joined",
     regression_seeds: &[
+        230_394_236_000_075_880,
         120_435,
         126_677,
         245_934,

@@ -70,7 +70,7 @@ impl Invariant for Confirmed {
             .filter(|who| self.succession.is_restarted_primary(scene, *who))
         {
             let accepts = matches!(fact, Fact::WriteAccepted { server } if *server == primary);
-            if accepts || fleet.streaming_from(primary).next().is_some() {
+            if accepts || fleet.copies(primary).next().is_some() {
                 let lacked = self
                     .writes
                     .extract_if(.., |(write, _)| !fleet.has_write(primary, *write));
@@ -86,8 +86,7 @@ impl Invariant for Confirmed {
                 replicas,
             } if *replicas == wanted && self.succession.is_promised(*server) => {
                 // Nothing shows which of the writes that the restarted primary lacks were confirmed.
-                let has_more =
-                    |who: Index| !fleet.servers[who].is_primary() && fleet.missed_writes(*server, who).is_some();
+                let has_more = |who: Index| who != *server && fleet.missed_writes(*server, who).is_some();
                 let is_restarted = self.succession.is_restarted_primary(scene, *server);
                 if Exemption::Race.applies(scene, is_restarted && (0..fleet.servers.len()).any(has_more)) {
                     return Ok(());

@@ -7,7 +7,7 @@ use cfgserver_model::{Group, GroupId};
 
 use super::exemptions::{Exemption, READ_MS};
 use super::identity::{has_data_of_another_group, shows_other_files};
-use super::{Invariant, Scene};
+use super::{Invariant, NodeScene, Scene, nodes};
 use crate::fact::Fact;
 use crate::redis::{Index, Server};
 
@@ -17,7 +17,7 @@ pub(super) struct Foreign {
     origins: BTreeSet<(GroupId, u32)>,
     /// The folders of the servers that have had the address of a primary, or have replicated from a member.
     folders: BTreeSet<(GroupId, String)>,
-    /// The instances that have run while they were members. The nodes cannot know the files of any other.
+    /// The instances that have replied to a node while they were members. The nodes cannot know the files of any other.
     listed: BTreeSet<Index>,
 }
 
@@ -67,7 +67,9 @@ impl Foreign {
             let members = group.members.keys().filter_map(|address| fleet.at(*address));
             for who in members.filter(|who| fleet.servers[*who].has_run) {
                 let server = &fleet.servers[who];
-                if server.running && !server.is_stranger {
+                let has_replied = |node: NodeScene| scene.received(node.id, group.id, server.address).info.is_some();
+                if server.running && !server.is_stranger && !self.listed.contains(&who) && nodes(scene).any(has_replied)
+                {
                     self.listed.insert(who);
                 }
                 let is_primary = server.address == group.primary;

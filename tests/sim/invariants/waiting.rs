@@ -38,8 +38,10 @@ fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> b
         fleet.servers[who].priority == 0
             && promotable.all(|other| fleet.servers[other].offset < fleet.servers[who].offset)
     };
-    let is_restarted = instance.starts > 1 && !instance.was_in_sync;
-    is_restarted && ((has_less || !instance.shows_origin()) && has_lost_one || others().any(is_ahead_of_all))
+    let is_restarted = instance.starts > 1 && !instance.was_in_sync || instance.asks_since.is_some();
+    is_restarted
+        && ((has_less || !instance.shows_origin() || !instance.is_primary()) && has_lost_one
+            || others().any(is_ahead_of_all))
 }
 
 /// The primary was writing without replicas, and runs at an address that no node knows.

@@ -137,7 +137,7 @@ impl Fleet {
     }
 
     /// Who copies from it, and what INFO calls that.
-    pub(super) fn copies(&self, of: Index) -> impl Iterator<Item = (Index, Replica, &'static str)> {
+    pub(crate) fn copies(&self, of: Index) -> impl Iterator<Item = (Index, Replica, &'static str)> {
         let copies = move |(other, server): (Index, &Server)| {
             let (from, state) = match server.replica {
                 Replica::Up { from, .. } => (from, "online"),

@@ -167,8 +167,11 @@ pub fn surplus_report(
         let is_of_former = |switch: &Switch| Some(switch.revision) == known.switch && switch.from == known.instance;
         // A primary whose writes could not be paused has taken more since it was counted.
         let is_exceeded = matches!(known.loss, WriteLoss::Unknown { bytes_max: Some(max), .. } if bytes > Some(max));
+        // A count starts at the fork. A primary that has restarted since may lack earlier writes too.
+        let is_before_count = bytes.is_none() && switch.is_some() && matches!(known.loss, WriteLoss::Counted(_));
         known.switch.is_some()
             && !is_exceeded
+            && !is_before_count
             && known.switch == switch.or(last)
             && (known.loss.is_possible() || group.switches.iter().any(is_of_former))
     });

@@ -71,7 +71,10 @@ pub(crate) fn doubted_by(builder: &PlanBuilder<'_>) -> Option<Address> {
     let may_have_gone_on = |(address, member): &(Address, &Member)| match answer(builder, *address) {
         Some(info) if *address == group.primary && info.role == Role::Primary => false,
         Some(info) => {
-            let follows_it = primary.as_ref().is_some_and(|primary| has_same_stream(&info, primary));
+            let follows_it = info.role == Role::Replica
+                && primary
+                    .as_ref()
+                    .is_some_and(|primary| precedes(builder, record, (*address, member, &info), primary));
             !follows_it && !is_as_recorded(builder, record, member, &info)
         }
         // A failover of the recorded primary rests on the other members.

@@ -239,6 +239,15 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
     let own = witness(builder, record, candidate)
         .and_then(|witness| witness.progress)
         .unwrap_or_default();
+    let own_unseen = unseen_position(builder, record, candidate);
+    let has_more_unseen = |address| {
+        let is_covered = |its: &ReplicationPosition| {
+            own_unseen
+                .as_ref()
+                .is_some_and(|own| own.replid == its.replid && own.offset >= its.offset)
+        };
+        unseen_position(builder, record, address).is_some_and(|its| !is_covered(&its))
+    };
     let (mut absent, mut restarted, mut ahead, mut undated) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for address in possible_confirmers(builder, record) {
         match witness(builder, record, address) {
@@ -247,7 +256,7 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
             Some(Witness { progress, .. }) if progress > Some(own) && !defects::is_on(Mutation::LaggingCandidate) => {
                 ahead.push(address)
             }
-            Some(_) if has_more_of_same_stream(builder, address, candidate) => ahead.push(address),
+            Some(_) if has_more_unseen(address) => undated.push(address),
             Some(Witness { before_resync, .. }) if before_resync > own && address != candidate => undated.push(address),
             Some(Witness { vouches: false, .. }) => restarted.push(address),
             Some(_) => {}
@@ -276,16 +285,14 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
     })
 }
 
-/// Whether a replica is ahead of another in a stream that is not on record, as that of a process of the primary that no node saw.
-fn has_more_of_same_stream(builder: &PlanBuilder<'_>, address: Address, other: Address) -> bool {
-    let position = |address| {
-        let info = answer(builder, address).filter(|info| has_replicated(info) && !is_flushed(info))?;
-        info.position()
-    };
-    let is_ahead = |(own, other): (ReplicationPosition, ReplicationPosition)| {
-        own.replid == other.replid && own.offset > other.offset
-    };
-    position(address).zip(position(other)).is_some_and(is_ahead) && !defects::is_on(Mutation::LaggingCandidate)
+/// Returns the position of a replica with data from a process of the primary that no node saw, and that has ended.
+fn unseen_position(builder: &PlanBuilder<'_>, record: &Durability, address: Address) -> Option<ReplicationPosition> {
+    let info = answer(builder, address).filter(|info| has_replicated(info) && info.keys > 0)?;
+    let primary = answer(builder, builder.group.primary).and_then(|primary| primary.position());
+    info.position().filter(|at| {
+        let is_seen = record.stream.as_ref() == Some(&at.replid) || is_earlier_stream(builder, record, &at.replid);
+        !is_seen && primary.is_none_or(|primary| primary.replid != at.replid)
+    })
 }
 
 /// Whether a replica may still have writes that it may have confirmed to a process of the primary other than this one.
