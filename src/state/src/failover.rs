@@ -192,10 +192,7 @@ pub(super) fn complete(
     leave_history(change, &mut group, proof, failover.kind);
     // Redis's own FAILOVER attaches the old primary without an order.
     let attached = (failover.kind == FailoverKind::Coordinated).then_some(failover.old_primary);
-    // So does a promotion attach the joining instances that sync from the candidate.
-    let membership = change.state.membership(group.id).into_iter();
-    let joining = membership.flat_map(|membership| membership.joining.keys().copied());
-    durability::restart(&mut group, attached.into_iter().chain(joining));
+    durability::restart(&mut group, attached);
     if failover.kind == FailoverKind::Coordinated {
         bridges::update_after_switchover(change, &mut group, failover.old_primary);
     }

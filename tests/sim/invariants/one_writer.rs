@@ -8,7 +8,7 @@ use cfgserver_state::{Command, CommandOutcome, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::redis::{Index, Replica};
+use crate::redis::{Index, Replica, Server};
 
 /// The only group of these worlds.
 pub(super) fn the_group(state: &State) -> Arc<Group> {
@@ -65,7 +65,9 @@ impl Succession {
                 continue;
             };
             let away_ms = now - self.streamed_at.insert(who, now).unwrap_or(now);
-            let was_given_up = group.config.accept_loss_after_ms.is_some_and(|ms| away_ms >= ms);
+            // An operator gives one up by removing it. One that died while it joined was never taken on.
+            let is_outsider = server.starts > 1 && away_ms > 0 && !group.members.contains_key(&server.address);
+            let was_given_up = is_outsider || group.config.accept_loss_after_ms.is_some_and(|ms| away_ms >= ms);
             let answers = |node| scene.received(node, group.id, fleet.servers[from].address).is_answering;
             let is_former = fleet.servers[from].is_primary() && self.successor_of(from).is_some();
             if was_given_up && (is_former || super::leader(scene).is_none_or(|leader| !answers(leader))) {
@@ -118,6 +120,15 @@ impl Invariant for OneWriter {
         let Fact::WriteAccepted { server } = *fact else {
             return Ok(());
         };
+        // A former primary that is being promoted again is a successor.
+        let (group, address) = (the_group(&scene.state()), scene.fleet().servers[server].address);
+        let is_candidate = group
+            .failover
+            .as_ref()
+            .is_some_and(|failover| failover.candidate == address);
+        if is_candidate && group.primary != address && !scene.server_at(group.primary).is_some_and(Server::is_primary) {
+            return Ok(());
+        }
         if self.succession.successor_of(server).is_none() {
             if self.writer.replace(server).is_some_and(|former| former != server) {
                 scene.judges(self.name());

@@ -6,9 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{
-    Address, Durability, DurabilityCheck, DurationMs, InstanceInfo, Instant, ReplicationPosition, Role,
-};
+use cfgserver_model::{Address, Durability, DurabilityCheck, DurationMs, InstanceInfo, Instant, ReplicationPosition};
 
 use super::restored;
 use crate::planner::adopt::primary_as_replica;
@@ -140,7 +138,9 @@ pub(super) fn witness(builder: &PlanBuilder<'_>, record: &Durability, address: A
     let earlier = in_earlier(info.position());
     // A sync with another process of the primary has replaced what it had.
     let is_replaced = has_replicated(&info) && earlier.is_none();
-    let has_none = is_recorded || is_replaced || info.keys == 0;
+    // Until the first barrier, a former primary may have writes from before the switch, although it has confirmed none.
+    let is_accounted_for = is_recorded && (record.required > 0 || record.confirmers.contains_key(&address));
+    let has_none = is_accounted_for || is_replaced || info.keys == 0;
     let progress = in_stream(record, info.fork_position())
         .map(Progress::Present)
         .or(earlier.map(|progress| if is_flushed(&info) { Progress::Nothing } else { progress }))

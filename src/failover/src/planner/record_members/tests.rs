@@ -262,7 +262,13 @@ fn a_failover_waits_only_for_the_record_of_a_new_copy() {
     };
     let copy = |run_id| healthy_info(run_id, Role::Replica);
     assert!(is_proposed(false, copy("b")));
-    assert!(!is_proposed(true, copy("b, restarted")));
+    assert!(is_proposed(true, copy("b, restarted")), "it may have the most data");
+    assert!(!is_proposed(true, copy("b")));
+    let emptied = InstanceInfo {
+        keys: 0,
+        ..copy("b, restarted")
+    };
+    assert!(!is_proposed(true, emptied));
 }
 
 /// It was switched off after it had left, and its primary had hung meanwhile: it was a replica again, and down for good.
