@@ -23,7 +23,14 @@ pub(super) struct Confirmed {
 impl Confirmed {
     fn require_all(&self, scene: &dyn Scene, primary: Index) -> Result<(), String> {
         let fleet = scene.fleet();
-        let exists = |write: Position| (0..fleet.servers.len()).any(|who| fleet.has_write(who, write));
+        // An instance that is still joining is no copy that the group could use.
+        let state = scene.state();
+        let is_joining = |who: Index| {
+            let mut memberships = state.memberships();
+            memberships.any(|(_, known)| known.joining.contains_key(&fleet.servers[who].address))
+        };
+        let exists =
+            |write: Position| (0..fleet.servers.len()).any(|who| fleet.has_write(who, write) && !is_joining(who));
         let mut lost = self
             .writes
             .iter()

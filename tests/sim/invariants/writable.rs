@@ -65,7 +65,7 @@ impl Invariant for Writable {
                 let is_silent =
                     !other.alive() || other.hung(now) || other.loading(now) || !leader(scene).is_some_and(is_seen);
                 let is_disconnected = other.follows.is_some_and(|source| source.ip.is_unspecified());
-                (is_silent || is_disconnected) && instance.changes == 0 || fleet.missed_writes(server, who).is_some()
+                is_silent && instance.changes == 0 || is_disconnected || fleet.missed_writes(server, who).is_some()
             };
             group
                 .replicas()

@@ -8,6 +8,7 @@ use cfgserver_model::{
 use crate::planner::candidates::home;
 use crate::planner::data::age::{self, Gap};
 use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
+use crate::planner::durability::fencing;
 use crate::planner::durability::witnesses::{self, Unconfirmed};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::{FailoverOptions, Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
@@ -201,6 +202,8 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
     let is_newer = |address: &Address| {
         judge_replica(builder, *address, |replica| {
             let until = age::current_until(builder, replica).filter(|_| !age::is_from_files(builder, replica));
+            // The order to disconnect restarts its own count of the time without a link.
+            let until = until.map(|until| fencing::unlinked_since(builder, *address).map_or(until, |at| at.min(until)));
             replica.info.role == Role::Replica && until.is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
         })
     };

@@ -248,13 +248,13 @@ fn disconnect(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Instant
         order_with_backoff(builder, (address, &info.run_id), Order::Disconnect);
         return None;
     }
-    builder
-        .state
-        .durability
-        .as_ref()?
-        .unlinked_at
-        .get(&address)
-        .map(|unlinked| unlinked.since)
+    unlinked_since(builder, address)
+}
+
+/// Returns since when this leader has seen a replica without a link.
+pub(crate) fn unlinked_since(builder: &PlanBuilder<'_>, address: Address) -> Option<Instant> {
+    let watch = builder.state.durability.as_ref()?;
+    watch.unlinked_at.get(&address).map(|unlinked| unlinked.since)
 }
 
 /// Returns the INFO on an instance's order connection, if it is recent and no order is pending. Otherwise asks for it.
