@@ -209,6 +209,7 @@ pub fn select(input: &PlannerInput<'_>, memory: &PlannerState, purpose: Selectio
             )),
         }
     }
+    align_grades(&mut fit);
     align_with_offsets(&mut fit);
     fit.sort_unstable_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
     // Worse data does not overtake the best while that waits.
@@ -243,21 +244,34 @@ fn waiting_reason(
     Ineligible::Waiting { on, until, why }
 }
 
+/// Corrects the grades of two replicas if the one with more of the same stream has the worse grade. Writes that it is known to lack, the
+/// other lacks too; and what is only unknown about it, the other settles.
+fn align_grades(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
+    let count = fit.len();
+    for (more, less) in (0..count).flat_map(|more| (0..count).map(move |less| (more, less))) {
+        let ((rank, _, info), (other, _, its)) = (&fit[more], &fit[less]);
+        // A linked replica's offset may have grown since its INFO, and a full resync may flush the data at any moment.
+        let is_final = !its.primary_link_up && !info.sync_in_progress;
+        let has_more =
+            same_replid(its.lineage.as_ref(), info.lineage.as_ref()) && its.data_offset() < info.data_offset();
+        if !is_final || !has_more || rank.grade <= other.grade {
+            continue;
+        }
+        let (place, grade, gap, most) = match rank.grade {
+            DataGrade::Behind => (less, rank.grade, rank.gap, std::cmp::Reverse((its.data_offset(), 0))),
+            DataGrade::Recent | DataGrade::Uncertain if other.grade == DataGrade::Current => {
+                (more, other.grade, other.gap, other.most)
+            }
+            _ => continue,
+        };
+        let corrected = &mut fit[place].0;
+        (corrected.grade, corrected.gap, corrected.most) = (grade, gap, most);
+    }
+}
+
 /// Ranks no replica below one that has less of the same stream: gaps are estimates, and a full sync drops the second replication id.
 /// Offsets are exact.
 fn align_with_offsets(fit: &mut [(Rank, Address, Arc<InstanceInfo>)]) {
-    // These grades estimate which writes a replica has. A full resync may flush them at any moment.
-    for place in 0..fit.len() {
-        let (rank, _, info) = &fit[place];
-        if matches!(rank.grade, DataGrade::Recent | DataGrade::Behind | DataGrade::Uncertain) && !info.sync_in_progress
-        {
-            let with_less = fit.iter().filter(|(other, _, its)| {
-                let is_comparable = same_replid(its.lineage.as_ref(), info.lineage.as_ref());
-                is_comparable && its.data_offset() < info.data_offset() && other.grade < rank.grade
-            });
-            fit[place].0.grade = with_less.map(|(other, ..)| other.grade).min().unwrap_or(rank.grade);
-        }
-    }
     for place in 0..fit.len() {
         let (rank, _, info) = &fit[place];
         let has_less = |(other, _, its): &&(Rank, Address, Arc<InstanceInfo>)| {
