@@ -102,7 +102,7 @@ impl Promotion {
         let has_keys = |(who, other): (usize, &Server)| {
             let is_candidate = other.alive() && other.was_in_sync && other.priority > 0 && other.home == instance.home;
             let is_member = state.group(group).is_some_and(|group| group.has_address(other.address));
-            is_candidate && is_member && fleet.keys(who) > 0
+            is_candidate && is_member && fleet.keys(who) > 0 && !fleet.has_only_deleted_keys(who)
         };
         let other = fleet
             .servers

@@ -82,6 +82,11 @@ impl Fleet {
         self.content_at(self.position(who)).offset == 0
     }
 
+    /// Whether clients have deleted all keys in the part of its stream that an instance has missed.
+    pub(crate) fn has_only_deleted_keys(&self, who: Index) -> bool {
+        self.content_at((self.position(who).0, u64::MAX)).keys.count() == 0
+    }
+
     /// When the keys that an instance has were written last.
     pub(crate) fn changed_at(&self, who: Index) -> u64 {
         self.content_at(self.position(who)).at
