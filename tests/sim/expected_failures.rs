@@ -27,6 +27,13 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             replication ids, so no instance shows one that the backup knows",
     },
     ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 2_251_313_288_000_010_025,
+        invariant: "a split loses no write",
+        cause: "A proxy has not been restarted since before the last failover, and the split promotes that former primary. The proxy sends \
+            it keys of the other half",
+    },
+    ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 7_033_975,
         invariant: "one primary takes writes",
