@@ -2,7 +2,7 @@
 
 use crate::record::Story;
 use crate::runner::Simulator;
-use crate::{confirmed_writes, groups, workloads};
+use crate::{confirmed_writes, full, groups, workloads};
 
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
@@ -35,10 +35,24 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_494_009_890_000_018_959,
+        invariant: "61 s after the last fault: shard-1: A0 is no primary",
+        cause: "The setting is turned off after a restore from an old backup, and the last primary has lost its data. No replica shows a \
+            replication id that the backup knows",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
         seed: 7_033_975,
         invariant: "one primary takes writes",
         cause: "With a setting of 2, the isolated primary's only replica loses its host and reconnects within the lease. Redis counts both \
             connections, and accepts unconfirmed writes for another second",
+    },
+    ExpectedFailure {
+        simulator: &full::SIMULATOR,
+        seed: 4_293_258_631_000_000_123,
+        invariant: "the last copy is not overwritten",
+        cause: "A candidate copies the emptied primary just before its promotion, which is aborted. It has keys later, as a stray master, and \
+            is pointed at the primary, which is still empty. The loss is reported",
     },
 ];
 

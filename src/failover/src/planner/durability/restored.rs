@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Durability, InstanceInfo, Instant, Member, Role};
+use cfgserver_model::{Address, Durability, InstanceInfo, Instant, Member, Role, StaleReason};
 
 use super::witnesses::{answer, is_earlier_stream};
 use crate::planner::data::freshness::has_replicated;
@@ -39,10 +39,14 @@ pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
     // A failover leaves the old primary with a minimum, and with fewer replicas than that.
     let is_complete = |(_, _, info): &Master<'_>| replicas(info) >= group.config.confirming_replicas;
     let was_never_fenced = |(address, member, info): &Master<'_>| {
-        !member.was_restarted(info) && !info.needs_replicas && (*address == group.primary || replicas(info) > 0)
+        let is_primary = *address == group.primary && record.process.as_ref() == Some(&info.run_id);
+        !info.needs_replicas && (is_primary || is_process_of_backup(member, info) && replicas(info) > 0)
     };
     let is_last = |(address, member, info): &Master<'_>| {
-        let is_promoted = !member.was_restarted(info) || replicas(info) > 0;
+        let has_forked = info
+            .fork_position()
+            .is_some_and(|fork| record.stream.as_ref() == Some(&fork.replid));
+        let is_promoted = has_forked && is_process_of_backup(member, info) || replicas(info) > 0;
         let mut others = members(builder).filter(|(other, _)| other != address);
         *address != group.primary
             && is_promoted
@@ -127,6 +131,11 @@ fn precedes(
         (Role::Replica, Some((own, fork))) => own.offset <= fork.offset,
         (Role::Replica, None) => has_same_stream(info, master) || is_as_recorded(builder, record, member, info),
     }
+}
+
+/// Whether a member has not restarted since the backup. A later process may be on record by now, and is then marked.
+fn is_process_of_backup(member: &Member, info: &InstanceInfo) -> bool {
+    !member.was_restarted(info) && member.synced && member.old != Some(StaleReason::Restarted)
 }
 
 fn is_fenced(master: &InstanceInfo) -> bool {

@@ -163,7 +163,11 @@ fn earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<s
         .primary_lineage()
         .filter(|lineage| Some(&lineage.replid) == record.stream.as_ref());
     let is_last = lineage.is_some_and(|lineage| lineage.replid2.as_ref() == Some(replid));
-    let place = histories.iter().position(|known| known == replid);
+    // A restarted primary's stream joins the histories too, also if the record never moved on to it.
+    let mut earlier = histories
+        .iter()
+        .take_while(|known| Some(*known) != record.stream.as_ref());
+    let place = earlier.position(|known| known == replid);
     place.or(is_last.then_some(histories.len()))
 }
 
@@ -254,7 +258,7 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
             None => absent.push(address),
             Some(Witness { progress: None, .. }) => undated.push(address),
             Some(Witness { progress, .. }) if progress > Some(own) && !defects::is_on(Mutation::LaggingCandidate) => {
-                ahead.push(address)
+                ahead.push((progress, address))
             }
             Some(_) if has_more_unseen(address) => undated.push(address),
             Some(Witness { before_resync, .. }) if before_resync > own && address != candidate => undated.push(address),
@@ -274,7 +278,7 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
         Unconfirmed::Unprotected
     } else if !absent.is_empty() && unknown + restarted.len() >= required {
         Unconfirmed::Absent(absent)
-    } else if let Some(address) = ahead.first() {
+    } else if let Some((_, address)) = ahead.iter().max() {
         Unconfirmed::Behind(*address)
     } else {
         undated
