@@ -48,6 +48,12 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             connections, and accepts unconfirmed writes for another second",
     },
     ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 7_052_704,
+        invariant: "one primary takes writes",
+        cause: "With a setting of 2, Redis counts both connections of a replica that reconnects to the isolated primary within the lease",
+    },
+    ExpectedFailure {
         simulator: &full::SIMULATOR,
         seed: 4_293_258_631_000_000_123,
         invariant: "the last copy is not overwritten",
