@@ -43,6 +43,12 @@ pub(crate) enum Fault {
     Partition,
     /// One replica does not reach its primary.
     LinkCut,
+    /// All replicas but one are cut off from the primary. That one then restarts without its last writes, and the primary dies.
+    LastConfirmer,
+    ConfirmerRestarts {
+        primary: Index,
+        who: Index,
+    },
     AllNodesCrash,
     /// A node that was cut off from a primary is cut off from the other nodes as well.
     NodeFaded {
@@ -237,6 +243,10 @@ impl Simulation {
             core.coverage.mark(name);
             core.push(at, Event::Fault(fault));
         }
+        // Not drawn: the stories of most seeds stay as they are.
+        if core.settings.confirming > 0 && core.settings.chaos_ms.is_multiple_of(32) {
+            core.push(START + from.max(3_000), Event::Fault(Fault::LastConfirmer));
+        }
         self.plan_region_faults();
     }
 
@@ -279,6 +289,8 @@ impl Simulation {
             Fault::PrimaryWithMinority => self.primary_with_minority(primary.unwrap_or(any_server), any_node),
             Fault::Partition => self.partition(primary.unwrap_or(any_server), any_node),
             Fault::LinkCut => self.cut_link(primary.unwrap_or(any_server), any_server),
+            Fault::LastConfirmer => self.leave_one_confirmer(primary.unwrap_or(any_server)),
+            Fault::ConfirmerRestarts { primary, who } => self.restart_confirmer(primary, who),
             Fault::AllNodesCrash => (1..=self.core.net.nodes).for_each(|id| self.crash_node(id)),
             Fault::NodeFaded { node, primary } => self.faded(node, primary),
             Fault::PrimaryFollows { primary } => self.crash_server(primary, true),

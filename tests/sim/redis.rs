@@ -58,6 +58,8 @@ pub(crate) fn named_primary(host: &str, port: &str) -> Result<Address, &'static 
 /// All instances.
 #[derive(Default)]
 pub(crate) struct Fleet {
+    /// The smallest N for which a client's `WAIT N` has succeeded.
+    pub(crate) fewest_confirmations: Option<u32>,
     pub(crate) servers: Vec<Server>,
     by_address: BTreeMap<Address, Index>,
     pub(crate) lineages: Lineages,

@@ -63,6 +63,8 @@ impl Simulation {
             return;
         }
         if self.core.fleet.confirmations(server, write) >= replicas as usize {
+            let fewest = self.core.fleet.fewest_confirmations.get_or_insert(replicas);
+            *fewest = replicas.min(*fewest);
             return self.core.fact(Fact::WriteConfirmed {
                 server,
                 write,

@@ -7,6 +7,9 @@ use crate::event::Event;
 use crate::redis::{Files, Index};
 use crate::world::Simulation;
 
+/// For how long [`Fault::LastConfirmer`] lets one replica confirm writes alone.
+const CONFIRMS_ALONE_MS: u64 = 400;
+
 impl Simulation {
     pub(crate) fn crash_server(&mut self, who: Index, keeps_data: bool) {
         if !self.core.fleet.servers[who].running {
@@ -32,6 +35,31 @@ impl Simulation {
         let ms = self.core.chance.within(1, 600);
         self.core
             .after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: false }));
+    }
+
+    pub(super) fn leave_one_confirmer(&mut self, primary: Index) {
+        let mut replicas = Vec::from_iter(self.core.fleet.streaming_from(primary));
+        let Some(who) = replicas.pop() else { return };
+        for other in replicas {
+            self.sever(primary, other);
+        }
+        let restart = Fault::ConfirmerRestarts { primary, who };
+        self.core.after(CONFIRMS_ALONE_MS, Event::Fault(restart));
+    }
+
+    /// The primary dies while it still counts the replicas that were cut off.
+    pub(super) fn restart_confirmer(&mut self, primary: Index, who: Index) {
+        let now = self.core.now;
+        if !self.core.fleet.servers[who].running {
+            return;
+        }
+        self.says(format!("{} restarts without its last writes", self.name(who)));
+        self.core.fleet.stop(who, now);
+        self.core.fleet.keep_old_snapshot(who, 1_000);
+        self.cut_link(primary, who);
+        self.start_server(who, true);
+        let ms = self.core.chance.within(500, 1_400);
+        self.core.after(ms, Event::Fault(Fault::PrimaryFollows { primary }));
     }
 
     pub(super) fn start_server(&mut self, who: Index, keeps_data: bool) {

@@ -157,13 +157,18 @@ impl Simulation {
     }
 
     pub(super) fn cut_link(&mut self, primary: Index, replica: Index) {
+        self.sever(primary, replica);
+        self.heal_later();
+    }
+
+    /// Cuts a replica off from its primary until the network is healed.
+    pub(super) fn sever(&mut self, primary: Index, replica: Index) {
         self.says(format!("{} does not reach {}", self.name(replica), self.name(primary)));
         self.core
             .fleet
             .cut
             .extend((primary != replica).then_some((primary.min(replica), primary.max(replica))));
         self.streams();
-        self.heal_later();
     }
 
     /// A host goes bit by bit, and then what stands beside it: whoever voted last is not there when votes are counted.

@@ -77,7 +77,10 @@ impl Invariant for Confirmed {
             .filter(|who| self.succession.is_restarted_primary(scene, *who))
         {
             let accepts = matches!(fact, Fact::WriteAccepted { server } if *server == primary);
-            if accepts || fleet.copies(primary).next().is_some() {
+            // A replica that reconnects by itself is the race. One that the nodes have sent to this process is not.
+            let restarted_at = fleet.servers[primary].started_at;
+            let is_unbidden = |who: Index| fleet.servers[who].ordered_to_follow_at < Some(restarted_at);
+            if accepts || fleet.copies(primary).any(|(who, ..)| is_unbidden(who)) {
                 let lacked = self
                     .writes
                     .extract_if(.., |(write, _)| !fleet.has_write(primary, *write));

@@ -87,7 +87,7 @@ impl Invariant for Parallel {
             let busy = server.is_some_and(|server| {
                 matches!(server.replica, Replica::Transfer { .. } | Replica::Loading { .. })
                     && server.running
-                    && server.ordered_to_follow
+                    && server.ordered_to_follow_at.is_some()
                     && server.follows == Some(group.primary)
             });
             busy && scene.now() - at < GIVEN_UP_MS && !seen_down(address) && !left_alone(address)

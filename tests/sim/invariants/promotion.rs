@@ -147,7 +147,7 @@ impl Promotion {
             .group(*group)
             .and_then(|group| group.primary_member()?.run_id.clone());
         let same = recorded.as_ref() == Some(&instance.run_id());
-        if same && instance.running && !instance.is_primary() && instance.ordered_to_follow {
+        if same && instance.running && !instance.is_primary() && instance.ordered_to_follow_at.is_some() {
             return Ok(());
         }
         if same && instance.running && !instance.is_primary() {

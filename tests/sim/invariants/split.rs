@@ -206,7 +206,7 @@ impl Split {
         // An operator may have made it a replica, and clients write to its source.
         let is_demoted = server
             .map(|server| &fleet.servers[server])
-            .is_some_and(|server| server.follows.is_some() && !server.ordered_to_follow);
+            .is_some_and(|server| server.follows.is_some() && server.ordered_to_follow_at.is_none());
         if found == Some(written.value)
             || Exemption::Race.applies(scene, is_other)
             || Exemption::ByHand.applies(scene, is_demoted)

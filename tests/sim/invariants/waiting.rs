@@ -14,11 +14,16 @@ pub(super) fn must_wait(scene: &dyn Scene, group: &Group, primary: Index) -> boo
             || has_vanished_while_alone(scene, group, primary)
             || has_changed_since_the_backup(scene, group)
     };
-    let is_shown = || scene.complaint(group).is_some_and(|text| !text.is_empty());
+    // The operator must learn which instance is awaited, or which one to promote.
+    let is_shown = || {
+        let complaint = scene.complaint(group).unwrap_or_default();
+        let mut addresses = group.addresses();
+        addresses.any(|address| complaint.contains(&address.to_string()))
+    };
     Exemption::OperatorsCase.applies(scene, group.config.confirming_replicas > 0 && has_cause() && is_shown())
 }
 
-/// The primary has restarted, and no replica that may be promoted can show that it has every confirmed write: one has restarted too, was
+/// The primary has restarted, and no replica that may be promoted can show that it has every confirmed write: N have restarted too, were
 /// retired or may have synced with a process in between, or the last writes are only on a replica with priority 0.
 fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> bool {
     let fleet = scene.fleet();
@@ -30,9 +35,10 @@ fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> b
     let has_less =
         others().any(|who| fleet.missed_writes(primary, who).is_some() || fleet.keys(who) > fleet.keys(primary));
     let is_retired = |server: &Server| server.follows.is_some_and(|source| source.ip.is_loopback());
-    let has_lost_one = others().any(|who| fleet.servers[who].starts > 1 || fleet.servers[who].place_lost)
-        || fleet.servers.iter().any(is_retired)
-        || instance.starts > 2;
+    let restarted = others().filter(|who| fleet.servers[*who].starts > 1 || fleet.servers[*who].place_lost);
+    let lost = restarted.count() + fleet.servers.iter().filter(|server| is_retired(server)).count();
+    // A confirmed write is on N replicas, so fewer losses than that leave a witness.
+    let has_lost_all = lost >= fleet.fewest_confirmations.unwrap_or(1) as usize || instance.starts > 2;
     let is_ahead_of_all = |who: Index| {
         let mut promotable = others().filter(|other| fleet.servers[*other].priority > 0);
         fleet.servers[who].priority == 0
@@ -40,7 +46,7 @@ fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> b
     };
     let is_restarted = instance.starts > 1 && !instance.was_in_sync || instance.asks_since.is_some();
     is_restarted
-        && ((has_less || !instance.shows_origin() || !instance.is_primary()) && has_lost_one
+        && ((has_less || !instance.shows_origin() || !instance.is_primary()) && has_lost_all
             || others().any(is_ahead_of_all))
 }
 

@@ -279,7 +279,7 @@ impl Fleet {
         server.generation += 1;
         server.link_lost_at = None;
         // What comes after is between the two of them.
-        server.ordered_to_follow = false;
+        server.ordered_to_follow_at = None;
         self.pass_on(who, lineage);
     }
 
@@ -310,7 +310,7 @@ impl Fleet {
             had_keys: self.keys(who) > 0,
             source_has_keys: !self.has_nothing(self.origin(from)),
             last_copies: self.last_copies(who),
-            ordered: self.servers[who].ordered_to_follow,
+            ordered: self.servers[who].ordered_to_follow_at.is_some(),
         };
         self.overwritten.push(overwritten);
         // Its own replicas would copy half of a copy.
@@ -343,7 +343,7 @@ impl Fleet {
         server.offset = copy.offset;
         (server.loaded_keys, server.changes, server.found_file) = (keys, 0, true);
         server.last_full_sync = Some((copy.lineage, copy.offset));
-        server.is_stranger &= copy.home == server.home && !server.ordered_to_follow;
+        server.is_stranger &= copy.home == server.home && server.ordered_to_follow_at.is_none();
         server.lineage = copy.lineage;
         server.second_lineage = None;
         server.home = copy.home;
@@ -371,7 +371,7 @@ impl Fleet {
         let server = &mut self.servers[who];
         (server.follows, server.disconnected_at) = (None, None);
         server.was_overwritten = false;
-        server.ordered_to_follow = false;
+        server.ordered_to_follow_at = None;
         server.replica = Replica::Down;
         server.link_lost_at = server.link_lost_at.or(Some(now));
         server.generation += 1;
@@ -392,7 +392,7 @@ impl Fleet {
         self.lose_link(who, now, 1);
         let server = &mut self.servers[who];
         server.follows = Some(of);
-        server.ordered_to_follow = ordered;
+        server.ordered_to_follow_at = ordered.then_some(now);
         server.promoted_by_hand = false;
         server.link_lost_at = Some(now);
     }

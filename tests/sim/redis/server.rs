@@ -41,8 +41,8 @@ pub(crate) struct Server {
     pub(crate) follows: Option<Address>,
     /// What its configuration file says.
     pub(crate) saved_follows: Option<Address>,
-    /// It follows because an order of cfgserver said so.
-    pub(crate) ordered_to_follow: bool,
+    /// When an order of cfgserver made it follow, if that is why it does.
+    pub(crate) ordered_to_follow_at: Option<u64>,
     /// It is a primary because somebody said so, and not cfgserver.
     pub(crate) promoted_by_hand: bool,
     pub(crate) replica: Replica,
@@ -195,7 +195,7 @@ impl Server {
             priority: 100,
             follows: None,
             saved_follows: None,
-            ordered_to_follow: false,
+            ordered_to_follow_at: None,
             promoted_by_hand: false,
             replica: Replica::Down,
             generation: 0,
