@@ -54,6 +54,13 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "With a setting of 2, Redis counts both connections of a replica that reconnects to the isolated primary within the lease",
     },
     ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 8_205_454,
+        invariant: "65 s after the last fault: shard-1: A0 is no primary",
+        cause: "The leader and the old primary die right after a switchover's promotion, before it is recorded. The next leader undoes \
+            it, and cannot place the stream that the candidate began. No write is lost, and status names the command",
+    },
+    ExpectedFailure {
         simulator: &full::SIMULATOR,
         seed: 4_293_258_631_000_000_123,
         invariant: "the last copy is not overwritten",

@@ -3,6 +3,7 @@
 //! The ledger is the clients'. A write leaves it only when no instance has it any more, or when the primary itself comes back without it
 //! and goes on: that is the race of a restart, which no failover has caused.
 
+use cfgserver_failover::planner::Order;
 use cfgserver_state::Command;
 
 use super::exemptions::Exemption;
@@ -58,6 +59,42 @@ impl Confirmed {
             lost.count()
         ))
     }
+
+    /// A primary that came back empty has no replica yet, and the nodes attach one that has confirmed writes.
+    fn forbid_erasing(&self, scene: &dyn Scene, replica: Index) -> Result<(), String> {
+        let fleet = scene.fleet();
+        let is_emptied = |who: &Index| {
+            let server = &fleet.servers[*who];
+            self.succession.is_restarted_primary(scene, *who) && !server.found_file && server.loaded_keys == 0
+        };
+        let attached = &fleet.servers[replica];
+        let is_joined = |who: &Index| {
+            attached.follows == Some(fleet.servers[*who].address) && attached.ordered_to_follow_at == Some(scene.now())
+        };
+        let Some(primary) = self.succession.primary().filter(is_emptied).filter(is_joined) else {
+            return Ok(());
+        };
+        let is_first = fleet.copies(primary).all(|(who, ..)| who == replica);
+        let mut writes = self.writes.iter().map(|(write, _)| write).chain(&self.contested);
+        let erased = writes.find(|write| fleet.has_write(replica, **write) && !fleet.has_write(primary, **write));
+        // The keys are gone anyway if a later write has deleted the last one.
+        let is_emptied_later = |who: Index| {
+            who == replica && fleet.keys(who) == 0
+                || who != primary && fleet.keys(who) == 0 && fleet.missed_writes(replica, who).is_some()
+        };
+        // An order names an address, and the process there can change while the order is on its way.
+        let is_unseen = scene.now() - fleet.servers[primary].stopped_at < 1_000;
+        // Redis 6 looks the same after loading an emptied data set, which would be newer than the file of a restarted replica.
+        let is_ambiguous = fleet.servers[primary].version < "7" && attached.starts > 1 && !attached.was_in_sync;
+        match erased.filter(|_| is_first && !(0..fleet.servers.len()).any(is_emptied_later)) {
+            None => Ok(()),
+            Some(_) if Exemption::Race.applies(scene, is_unseen || is_ambiguous) => Ok(()),
+            Some(write) => Err(format!(
+                "{} has the confirmed {write:?}, and is attached to the emptied {}",
+                fleet.servers[replica].name, fleet.servers[primary].name
+            )),
+        }
+    }
 }
 
 impl Invariant for Confirmed {
@@ -69,6 +106,7 @@ impl Invariant for Confirmed {
         let fleet = scene.fleet();
         if self.succession.observe(scene, fact) {
             self.writes.clear();
+            self.contested.clear();
         }
         let wanted = the_group(&scene.state()).config.confirming_replicas;
         if let Some(primary) = self
@@ -107,6 +145,11 @@ impl Invariant for Confirmed {
                     None => Ok(()),
                 }
             }
+            Fact::OrderDone {
+                server,
+                order: Order::ReplicaOf { .. },
+                ..
+            } if wanted > 0 => self.forbid_erasing(scene, *server),
             Fact::Committed {
                 command, before, after, ..
             } if before.groups().next().is_some()

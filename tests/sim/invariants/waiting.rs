@@ -36,18 +36,29 @@ fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> b
         others().any(|who| fleet.missed_writes(primary, who).is_some() || fleet.keys(who) > fleet.keys(primary));
     let is_retired = |server: &Server| server.follows.is_some_and(|source| source.ip.is_loopback());
     let restarted = others().filter(|who| fleet.servers[*who].starts > 1 || fleet.servers[*who].place_lost);
-    let lost = restarted.count() + fleet.servers.iter().filter(|server| is_retired(server)).count();
-    // A confirmed write is on N replicas, so fewer losses than that leave a witness.
-    let has_lost_all = lost >= fleet.fewest_confirmations.unwrap_or(1) as usize || instance.starts > 2;
+    // No node can disconnect an instance that is no member, so it resyncs from the restarted primary.
+    let is_outside = |who: &Index| !others().any(|member| member == *who);
+    let lost = restarted.count()
+        + fleet.servers.iter().filter(|server| is_retired(server)).count()
+        + fleet.streaming_from(primary).filter(is_outside).count();
+    let has_most = |who: Index| {
+        let mut rest = others().filter(|other| *other != who);
+        rest.all(|other| fleet.missed_writes(other, who).is_some())
+    };
+    // A confirmed write is on N replicas, so fewer losses leave a witness, unless a switch has changed who the replicas are.
+    let confirming = fleet.fewest_confirmations.filter(|_| group.config_epoch == 0);
+    let has_lost_all = lost >= confirming.unwrap_or(1) as usize
+        || others().any(|who| fleet.servers[who].starts > 1 && has_most(who))
+        || instance.starts + u32::from(instance.asks_since.is_some()) > 2;
     let is_ahead_of_all = |who: Index| {
         let mut promotable = others().filter(|other| fleet.servers[*other].priority > 0);
         fleet.servers[who].priority == 0
             && promotable.all(|other| fleet.servers[other].offset < fleet.servers[who].offset)
     };
     let is_restarted = instance.starts > 1 && !instance.was_in_sync || instance.asks_since.is_some();
+    let shows_position = instance.shows_origin() && instance.asks_since.is_none();
     is_restarted
-        && ((has_less || !instance.shows_origin() || !instance.is_primary()) && has_lost_all
-            || others().any(is_ahead_of_all))
+        && ((has_less || !shows_position || !instance.is_primary()) && has_lost_all || others().any(is_ahead_of_all))
 }
 
 /// The primary was writing without replicas, and runs at an address that no node knows.

@@ -1,8 +1,11 @@
 //! Decides in which role `cfgserver run` starts its instance. The parent knows, before Redis listens, that the previous process has ended
 //! and what is on its disk, so a primary with less data is replaced before any replica can resync from it.
 
+use std::fmt::Display;
+
 use cfgserver_model::{
-    Address, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, UnmanagedReason, Verdict,
+    Address, DurabilityCheck, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, UnmanagedReason,
+    Verdict,
 };
 
 use crate::planner::candidates::home;
@@ -223,7 +226,13 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
         .copied()
         .find(|to| is_newer(to) && home::check(builder, *to).is_ok())
     {
-        return Some(fail_over(builder, to, purpose));
+        // A link that was cut silently stays up for a minute, and the primary's files may have what a restarted replica had confirmed.
+        return Some(match witnesses::check(builder, DurabilityCheck::All, to) {
+            Err(why @ Unconfirmed::Restarted(_)) if !has_writes_after(builder, to, saved_at) => {
+                wait_for_promotion(builder, to, "may have newer data than this primary", why)
+            }
+            _ => fail_over(builder, to, purpose),
+        });
     }
     let mut ineligible = selection.ineligible.iter();
     let (address, why) = ineligible.find(|(address, why)| {
@@ -233,10 +242,32 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
         );
         is_held && is_newer(address)
     })?;
-    Some(wait(format!(
-        "{address} has newer data than this primary, and cannot be promoted yet: {why}; `cfgserver failover {} --allow-old-data --to {address}` promotes it",
+    Some(wait_for_promotion(
+        builder,
+        *address,
+        "has newer data than this primary",
+        why,
+    ))
+}
+
+fn wait_for_promotion(builder: &PlanBuilder<'_>, replica: Address, data: &str, why: impl Display) -> StartStep {
+    wait(format!(
+        "{replica} {data}, and cannot be promoted yet: {why}; `cfgserver failover {} --allow-old-data --to {replica}` promotes it",
         builder.group.name
-    )))
+    ))
+}
+
+/// Whether a replica has reached an offset that the primary first showed after `moment`.
+fn has_writes_after(builder: &PlanBuilder<'_>, replica: Address, moment: Instant) -> bool {
+    let position = builder.info(replica).and_then(|(info, _)| info.position());
+    let primary = builder.sighting(builder.group.primary);
+    position.zip(primary).is_some_and(|(has, primary)| {
+        let history = &primary.offset_history;
+        let before = history.offset_at(&has.replid, moment.plus(age::ROUNDING_MS));
+        let later_at = history.first_exceeded_at(&has.replid, before.unwrap_or_default());
+        let later = later_at.and_then(|at| history.offset_at(&has.replid, at));
+        later.is_some_and(|offset| has.offset >= offset)
+    })
 }
 
 /// Returns what to do while any replica has keys, or may return with them.

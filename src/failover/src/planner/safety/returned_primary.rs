@@ -240,7 +240,10 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
     let info = builder.info(address);
     let may_have_more = info.is_none() || had_more(builder, address, member);
     if !builder.is_connected(address) {
-        let was_lost = builder.state.was_lost_with_primary(builder.input, address, since);
+        // A member that left earlier may still have confirmed writes, which an emptied primary lacks.
+        let is_emptied = |suspect: &SuspectPrimary| suspect.began_with.is_empty();
+        let was_lost = builder.state.was_lost_with_primary(builder.input, address, since)
+            || builder.group.manages_minimum() && builder.state.suspect_primary.as_ref().is_some_and(is_emptied);
         return may_have_more && was_lost && !waiting::is_gone_with_its_data(builder, address);
     }
     info.is_none_or(|(info, at)| {
@@ -319,13 +322,18 @@ fn has_more(
     }
     // A primary that serves is not replaced by stale data.
     let is_stale = || freshness::lags_too_far(builder, rival);
-    let is_replaceable = || returned.is_emptied || builder.now <= returned.replaceable_until && !is_stale();
+    // Without a replica it has no confirmed write, however long it serves, and attaching the replicas would erase theirs.
+    let has_none_confirmed = group.manages_minimum() && primary.replicas.is_empty();
+    let is_replaceable =
+        || returned.is_emptied || has_none_confirmed || builder.now <= returned.replaceable_until && !is_stale();
     let end = match returned.began_with {
         InitialData::AtMost(loaded) => {
             return replica.keys > loaded && is_replaceable() && kept_its_data(builder, rival);
         }
         InitialData::Blank => {
-            let was_in_sync = replica.role == Role::Replica && member.old.is_none() && !member.was_restarted(replica);
+            // With `confirming-replicas` the leader itself disconnects the replicas, which soon marks their data as old.
+            let is_recent = member.old.is_none() || has_none_confirmed && member.old != Some(StaleReason::Restarted);
+            let was_in_sync = replica.role == Role::Replica && is_recent && !member.was_restarted(replica);
             let was_in_sync = was_in_sync && !missing_keys::are_deleted_later(builder, replica);
             return is_replaceable() && was_in_sync && replica.has_lasting_keys() && kept_its_data(builder, rival);
         }
