@@ -45,7 +45,7 @@ pub(super) enum Forbidden {
 impl Access {
     /// Creates the state of a new connection from `peer` to `local`.
     pub(super) fn new(peer: &str, local: &str) -> Self {
-        // A node may listen only at an address that others reach: then its own machine comes from the same one.
+        // A node may listen only on an external address. A local client then connects from that same address.
         let is_here = |ip: IpAddr| ip.is_loopback() || ip_of(local) == Some(ip);
         Self {
             is_local: ip_of(peer).is_some_and(is_here),
@@ -88,7 +88,8 @@ impl Access {
         }
         self.users = Some(users.clone());
         self.allowed.clear();
-        // Before the node has caught up, a password may be missing from its state. One that is there is asked for.
+        // A node that has not caught up may not know the password yet, so an open default user leaves the login
+        // unsettled. If the node does know a password, it requires it at once.
         let is_early = !view.node.ready && users.default_user().is_open();
         if !(is_early && matches!(self.login, AuthState::Unsettled)) {
             self.login = std::mem::take(&mut self.login).revalidate(users);
@@ -116,7 +117,7 @@ impl Session {
     /// Checks the request against the user's ACL rules and the restrictions of this connection.
     pub(super) fn permit(&mut self, view: &View<'_>, spec: &'static Spec, args: &[Bytes]) -> Result<(), Forbidden> {
         if self.listener_mode() == ListenerMode::LegacyProxy {
-            // No client can log in there.
+            // Clients cannot authenticate on the legacy proxy port, so refuse private commands there once users exist.
             let is_secret = spec.is_private && !view.state.users().is_empty();
             return if is_secret {
                 Err(Forbidden::Refused(errors::read_only_port(&view.node.listen)))
@@ -175,7 +176,7 @@ impl Session {
     /// Returns a key that is equal for clients with the same read permissions: the user name, and
     /// whether the client is an unauthenticated remote one.
     pub fn audience(&self) -> (String, bool) {
-        // Replies on the port for old proxies name no users.
+        // Replies on the legacy proxy port contain no user names, so all its clients share the empty name.
         let user = self.login().map_or("", AuthState::user_name);
         (user.to_owned(), self.is_untrusted_remote())
     }

@@ -119,7 +119,7 @@ pub(super) fn set_user(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resu
     };
     let rules: Result<Vec<AclRule>, SetUserError> = arguments.iter().map(rule).collect();
     let rules = rules.map_err(errors::refused)?;
-    // The cluster checks the rules against the user as it is then, but knows no names of commands.
+    // Validate command names here: the state machine checks the rules again, but does not have the command table.
     let checked = view.state.users().preview_rules(&name, &rules, &CommandVocabulary);
     checked.map_err(errors::refused)?;
     Ok(write(Write::Command(Command::SetUser { name, rules })))

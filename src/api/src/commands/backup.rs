@@ -9,7 +9,7 @@ use crate::commands::{Effect, Session};
 use crate::view::View;
 
 pub(super) fn backup(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
-    // The passwords of the Redis instances are in it.
+    // A backup contains the passwords of the Redis instances.
     if session.is_untrusted_remote() {
         return Err(Reply::error(errors::BACKUP_NEEDS_USER));
     }

@@ -65,7 +65,7 @@ pub(super) fn parse_duration_arg(word: &[u8]) -> Result<DurationMs, Reply> {
 }
 
 fn of_group(view: &View<'_>, name: &[u8], show: StatusRenderer) -> Result<Effect, Reply> {
-    // A group that is on its way out of another one has no instances of its own yet.
+    // The new group of a pending split does not exist yet, so use the group that it is split from.
     let before = || view.state.group_before_split(std::str::from_utf8(name).ok()?).cloned();
     let group = group_named(view, name).or_else(before);
     let group = group.ok_or(Reply::error(errors::NO_SUCH_MASTER))?;
@@ -177,7 +177,7 @@ fn in_detail(status: &PlannedStatus, wall: Timestamp) -> Reply {
 }
 
 fn as_json(status: &PlannedStatus, _: Timestamp) -> Reply {
-    // Nothing in it can fail to be written.
+    // Serializing this type cannot fail.
     Reply::bulk(serde_json::to_string(status).unwrap_or_default())
 }
 
@@ -199,7 +199,7 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
             .retain(|row| name.as_ref().is_none_or(|name| row.name == *name));
         show(&status, wall)
     };
-    // Only the leader knows whether all nodes have forgotten one that was replaced.
+    // Only the leader knows whether all nodes of a Redis Cluster have forgotten a replaced node.
     let has_retired = view
         .state
         .redis_clusters()
@@ -278,7 +278,7 @@ pub(super) fn undrain(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
     };
     let hosts = require_trusted_client(session).and_then(|()| hosts(view, &args[2]))?;
     let Some(host) = hosts.into_iter().find(|host| view.state.drain(*host).is_some()) else {
-        // It may have ended by itself.
+        // The drain may have ended automatically, so a missing drain is not an error.
         return Ok(Effect::Reply(Reply::OK));
     };
     let on = None;

@@ -72,7 +72,7 @@ fn shape(row: &Spec) -> Reply {
         let simple = texts.iter().map(|text| Reply::Simple((*text).into()));
         Reply::Set(simple.collect())
     };
-    // Redis writes no subcommands as a set of none, and some as an array.
+    // Redis encodes an empty list of subcommands as a set, and a non-empty one as an array.
     let subcommands = match row.subcommands {
         [] => Reply::Set(Vec::new()),
         rows => Reply::Array(rows.iter().map(shape).collect()),

@@ -188,7 +188,7 @@ fn describe(part: &UsagePart) -> Reply {
             put("type", Reply::bulk("block"));
             Some(parts)
         }
-        // Unwrapped before.
+        // These wrappers were removed above.
         UsagePart::Optional(_) | UsagePart::Multiple(_) | UsagePart::Behind { .. } => None,
     };
     if let Some(word) = token {

@@ -150,7 +150,7 @@ fn log_in(
         let user = users.get(name.as_str())?;
         Some((name, user))
     });
-    // For an unknown user as well, so that it takes as long as for a known one.
+    // Check the password for an unknown user too, so that timing does not reveal which users exist.
     let unknown = User::default();
     let accepted = user
         .as_ref()

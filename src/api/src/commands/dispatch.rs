@@ -23,11 +23,11 @@ pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Ef
             session.note(spec, view.now);
             let only_answers = session.listener_mode() == ListenerMode::LegacyProxy;
             if only_answers && (spec.changes)(&request.0) == ChangeScope::Cluster {
-                // Whatever it would reply: an error for some names would tell which users there are.
+                // Refuse before running the command: its own errors could reveal which users exist.
                 Effect::Reply(errors::read_only_port(&view.node.listen))
             } else {
                 let effect = run(session, view, spec, &request.0).unwrap_or_else(Effect::Reply);
-                // Checked here too, so that no row of the table can be forgotten.
+                // Check the effect too, in case the command's table row fails to declare that it changes something.
                 match effect.changes_something() && only_answers {
                     true => Effect::Reply(errors::read_only_port(&view.node.listen)),
                     false => effect,
@@ -76,7 +76,7 @@ fn run(session: &mut Session, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> R
         Run::List(_, run) => {
             if let Some(kind) = spec.list_kind(args) {
                 session.sent_addresses.record_list_request(kind);
-                // A node that has not caught up refuses it.
+                // A node that has not caught up refuses the request, so the client gets no list.
                 if view.node.answers() {
                     session.sent_addresses.record_list_sent(&view.state);
                 }

@@ -26,7 +26,7 @@ fn entry(group: &Group, now: Timestamp) -> Reply {
     ];
     for row in settings::TABLE {
         if row.name == settings::FAILOVER.name {
-            // Not a setting, but clients that read by position expect it here.
+            // `host-name` is not a setting, but clients that read fields by position expect it here.
             fields.push(("host-name", host.map(ToString::to_string).unwrap_or_default()));
         }
         fields.push((row.name, (row.value)(&group.config, now).to_string()));

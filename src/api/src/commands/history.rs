@@ -68,10 +68,10 @@ fn parse(words: &[Bytes]) -> Option<HistoryQuery> {
         json: false,
     };
     let number = |word: Option<&Bytes>| std::str::from_utf8(word?).ok()?.parse::<u64>().ok();
-    // Without a number, these two are names, as they were before they were options.
+    // AFTER and SINCE are options only if a number follows, so that they still work as object names.
     let is_bound = matches!(words, [word, next, ..] if BOUNDS.iter().any(|bound| word.eq_ignore_ascii_case(bound)) && number(Some(next)).is_some());
     let mut words = words.iter().peekable();
-    // A first word that is no option is the object.
+    // The first word names the object, unless it is an option.
     let is_option = |word: &&Bytes| OPTIONS.iter().any(|option| word.eq_ignore_ascii_case(option));
     if let Some(word) = words.next_if(|word| !is_option(word) && !is_bound) {
         asked.object = Some(String::from_utf8_lossy(word).into_owned());

@@ -46,7 +46,7 @@ pub(super) fn info(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     if lists_groups(args) && !view.node.answers() {
         return Err(Reply::error(errors::LOADING));
     }
-    // Clients of Sentinel do not ask for this section.
+    // Sentinel clients never ask for `INFO raft`, so the client is an agent or another cfgserver tool.
     session.is_agent |= matches!(wanted.as_slice(), [("raft", _)]);
     let mut text = InfoText::default();
     for (_, write) in wanted {
@@ -118,7 +118,7 @@ fn clients(text: &mut InfoText, _: &Session, view: &View<'_>) {
         text,
         &["client_recent_max_input_buffer", "client_recent_max_output_buffer"],
     );
-    // Nothing blocks here, and there are no keys that could be tracked or watched.
+    // A node has no blocking commands, and no keys to track or watch.
     zeros(text, &["blocked_clients", "tracking_clients"]);
     text.line("pubsub_clients", view.clients.subscribers());
     zeros(

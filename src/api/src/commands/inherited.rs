@@ -48,7 +48,7 @@ pub(super) fn get(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
 fn defaults(state: &State) -> Vec<(String, String, SettingSource)> {
     let none = SettingOverrides::default();
     let own = passed_on(state.defaults().unwrap_or(&none), &SettingSource::Defaults);
-    // No group inherits the built-in quorum: without another one it keeps its own.
+    // Omit the built-in quorum: a group with no configured quorum to inherit keeps its own.
     let built_in = TABLE
         .iter()
         .filter(|row| row.name != settings::QUORUM.name && !own.iter().any(|(name, ..)| name == row.name));

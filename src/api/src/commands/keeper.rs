@@ -18,7 +18,7 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
     {
         return Ok(query_leader(Write::Keeper(Box::new(KeeperRequest::List))));
     }
-    // The passwords of the Redis instances are in it.
+    // The list of groups for a keeper contains the passwords of the Redis instances.
     if session.is_untrusted_remote() {
         return Err(Reply::error(errors::BACKUP_NEEDS_USER));
     }

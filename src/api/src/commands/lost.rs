@@ -15,7 +15,7 @@ use crate::view::View;
 
 /// `[<group> [<file> <offset>]]`
 pub(super) fn lost(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    // They are data of users.
+    // Lost writes contain application data.
     if session.is_untrusted_remote() {
         return Err(Reply::error(errors::LOST_NEEDS_USER));
     }
@@ -27,7 +27,7 @@ pub(super) fn lost(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
             let file = String::from_utf8_lossy(file).into_owned();
             let offset = std::str::from_utf8(offset).ok().and_then(|text| text.parse().ok());
             let offset = offset.ok_or_else(shape)?;
-            // Reading may wait for the disk.
+            // Defer the read, so that a slow disk does not block other connections.
             Ok(Effect::Deferred(Box::new(move |view: &View<'_>| {
                 let part = view.files.lost_writes(&file, offset);
                 part.map_or_else(errors::refused, Reply::bulk)
@@ -107,7 +107,7 @@ fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
             found.insert((lost.at, group), LostReport::new(state, group, switched.to, lost));
         }
     }
-    // The history may have forgotten it.
+    // Add each group's own record of lost writes: the history may have dropped that switch already.
     for group in state
         .groups()
         .filter(|group| only.is_none_or(|only| only.id == group.id))

@@ -35,7 +35,7 @@ pub(super) fn parse<'a>(view: &View<'_>, option: &[u8], words: &'a [Bytes]) -> R
 /// `+1d`. The result is in whole seconds, so that it is displayed exactly.
 fn end(text: &[u8], now: Timestamp) -> Option<Timestamp> {
     let end_s = match text {
-        // Without a unit, the sign may be a slip before a Unix time.
+        // Require a unit: `+` and a bare number may be a mistyped Unix time.
         [b'+', length @ ..] if length.last().is_some_and(u8::is_ascii_alphabetic) => {
             let ms = parse_duration(std::str::from_utf8(length).ok()?)?;
             ms.div_ceil(1000).checked_add(now.0.div_ceil(1000))?

@@ -41,7 +41,7 @@ pub(super) fn keep_near(
         return;
     }
     let rules = strictest_rules(view, group);
-    // While the primary is down, no replica can be judged, and none gets older.
+    // Accept `Unknown` too: while the primary is down, lag cannot be measured, but it does not grow either.
     let may_serve = |entry: &ReplicaEntry<'_>| {
         let fitness = read_eligibility(group, entry.address, &rules, seen);
         matches!(fitness, ReadEligibility::Eligible | ReadEligibility::Unknown)
@@ -58,7 +58,7 @@ fn region_of_client<'a>(session: &Session, view: &'a View<'_>, regions: Regions<
     if !region.is_empty() || !ip.is_loopback() {
         return region;
     }
-    // The client is on the host of this node.
+    // A loopback client runs on this node's host, so it is in this node's region.
     let node = view.state.nodes().get(&view.node.id);
     let address = node.and_then(|node| node.address.parse::<HostPort>().ok());
     address.map_or("", |address| regions.of_host(&address.host))

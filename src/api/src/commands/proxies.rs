@@ -109,7 +109,7 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
     };
     let (mut pools, mut ejects, mut hangs, mut named, mut chars) = (pools, false, false, false, None);
     let (mut rest_ms, mut routing) = (0, ProxyRouting::default());
-    // No version is such a word.
+    // Take the flags off the end. The pool list ends with a version, which never looks like a flag.
     while let [rest @ .., last] = pools {
         let is_named = |known: &CharSign| last.eq_ignore_ascii_case(char_sign_flag(*known).as_bytes());
         if let Some(found) = [CharSign::Signed, CharSign::Unsigned].into_iter().find(is_named) {

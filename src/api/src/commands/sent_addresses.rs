@@ -187,7 +187,7 @@ impl SentAddresses {
             return None;
         }
         let asked = self.names.iter().filter(|(_, known)| known.asked).map(|(name, _)| name);
-        // Sorted, all names that begin with another one stand right behind it.
+        // The names are sorted, so a prefix is directly followed by a name that starts with it.
         let mut neighbours = asked.clone().zip(asked.skip(1));
         let pair = neighbours.find(|(short, long)| long.as_str().starts_with(short.as_str()));
         pair.map(|(short, long)| (short.clone(), long.clone()))
@@ -304,7 +304,7 @@ impl SentAddresses {
                 self.put(state, group.name.clone(), SentEndpoint { revision, place });
             }
             if is_news {
-                // The group is new since then: sent as when it was monitored.
+                // A group that is new to the client has no old address: repeat the new one, as on MONITOR.
                 let from = known.map_or_else(|| to.clone(), |known| known.place);
                 switches.push(RenderedEvent::switch(group.id, &group.name, Some(revision), from, to));
             }

@@ -97,7 +97,7 @@ fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<MonitorCommandArgs, 
     let quorum = u32::try_from(quorum).map_err(|_| Reply::error(errors::INVALID_QUORUM))?;
     let host = std::str::from_utf8(&args[3]).unwrap_or_default();
     let ip: Option<IpAddr> = host.parse().ok();
-    // Whether it resolves is for the leader to find out.
+    // Check only the syntax of a host name here: the leader resolves it.
     let named = HostName::new(host).ok();
     let named = named.filter(|_| view.state.header().shared.resolve_hostnames);
     if ip.is_none() && named.is_none() {

@@ -117,7 +117,7 @@ impl Session {
         let prefixes = self.tracking.iter().flat_map(Tracking::prefixes);
         let words = RequestLimits::cost_of(self.channels.iter().chain(&self.patterns).chain(prefixes));
         let unknown_groups = self.sent_addresses.name_count().saturating_sub(state.group_count());
-        // The line of CLIENT LIST repeats the names.
+        // The names count twice because the session's CLIENT LIST line repeats them.
         2 * names + operator.len() + reason.len() + words + unknown_groups * TRACKED_NAME_BYTES
     }
 
@@ -189,7 +189,8 @@ impl Session {
         if !self.hears(SWITCH_CHANNEL) || !self.sent_addresses.notifies_on_monitor(self.filter(), name, to) {
             return None;
         }
-        // Where it was before is known only to `told`; the proxies that keep a list do not look at it.
+        // Pass the new address as the old one too: `admit` substitutes the address that this client was sent, if any.
+        // Proxies that keep a list of groups ignore the old address.
         let switch = RenderedEvent::switch(event.group?, name, event.revision, to.clone(), to.clone());
         let switch = self.sent_addresses.admit(&view.state, &switch)?;
         self.frames(&switch)
@@ -357,7 +358,7 @@ impl Session {
         if self.subscriptions() >= SUBSCRIPTIONS_MAX || bytes + name.len() > SUBSCRIPTION_BYTES_MAX {
             return Err(TooManySubscriptions);
         }
-        // A copy: the name must not keep the read buffer alive.
+        // Copy the name: a slice would keep the whole read buffer alive.
         self.names_mut(kind).insert(Bytes::copy_from_slice(name));
         self.sent_addresses.subscriptions_changed();
         Ok(())
@@ -410,7 +411,7 @@ impl Session {
     /// Builds one frame per matching subscription.
     fn frames(&self, event: &RenderedEvent) -> Option<Reply> {
         let channel = event.channel.as_bytes();
-        // Nothing is copied: an event goes to thousands.
+        // Share the bytes instead of copying them: an event may go to thousands of subscribers.
         let bulk = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
         let mut frames = Vec::new();
         if self.channels.contains(channel) {

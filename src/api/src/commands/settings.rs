@@ -37,7 +37,7 @@ fn read<'a>(
         return Err(errors::unknown_option("SET", option));
     };
     let wrong = || errors::wrong_value(value, "SET", option);
-    // A text may be this word, and is taken back by CFG INHERIT only.
+    // `inherit` is a valid value of a free-text setting, so only CFG INHERIT can reset such a setting.
     let has_words = !matches!(
         row.kind,
         SettingValueKind::Text(_) | SettingValueKind::Program { .. } | SettingValueKind::Renamed

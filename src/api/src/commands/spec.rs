@@ -189,7 +189,7 @@ impl Spec {
             return false;
         };
         let Some(end) = name.len().checked_sub(row.len()) else {
-            // Longer than the request's first word: a row within a container.
+            // The row's name is longer than the request's first word, so it can match only as `container|name`.
             let bar = row.get(name.len()) == Some(&b'|');
             let in_container = bar && row[..name.len()].eq_ignore_ascii_case(name);
             return in_container

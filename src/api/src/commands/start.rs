@@ -14,7 +14,7 @@ use crate::view::View;
 /// `<group> <document>`
 pub(super) fn start(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if view.state.header().level < FILES_LEVEL {
-        // The next leader may be of an earlier release, and callers recognise that by this error.
+        // The next leader may run a release without this command. Reply as that release would: callers know its error.
         return Err(Reply::error(
             "ERR unknown subcommand 'start': not every node is upgraded yet",
         ));

@@ -21,7 +21,7 @@ use crate::view::{ListenerMode, View};
 
 /// `[<group>|FIND <text>|HOST <host>|POOL <pool>|ONLY no-primary|one-copy|unknown|no-pool|ROWS <n>|MAP <picture>|LOAD <of> [<name>]]`
 pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    // The port for old proxies asks for no login, and tells nothing of users.
+    // The legacy proxy port has no authentication, so its replies must not reveal user names.
     let names_users = session.listener_mode() != ListenerMode::LegacyProxy;
     Ok(match &args[2..] {
         [] => fleet(names_users, DocumentKind::Fleet),
@@ -154,6 +154,6 @@ pub(super) fn sources<'a>(view: &'a View<'_>) -> StatusInput<'a> {
 }
 
 fn document(status: &impl Serialize) -> String {
-    // Nothing in it can fail to be written.
+    // Serializing a status document cannot fail.
     serde_json::to_string(status).unwrap_or_default()
 }

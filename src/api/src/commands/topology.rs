@@ -25,7 +25,7 @@ const NO_VERSION: Revision = 0;
 
 pub(super) fn topology(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if view.node.cut_off {
-        // The other side may have switched. Proxies keep what they have.
+        // This node may have missed a failover behind the partition. On an error, proxies keep their current topology.
         return Err(Reply::error(errors::LOADING));
     }
     reply(view, args).map(Effect::Reply)
@@ -111,10 +111,10 @@ fn is_outrun(view: &View<'_>, pool: &Pool, known: Revision) -> bool {
         return false;
     }
     let proxies = view.knowledge.proxies(view.now);
-    // An agent that was restarted does not name the version that its proxy runs. Soon it reports that.
+    // A restarted agent does not send the version that its proxy runs, so wait for a first report on the pool.
     let is_known = proxies.iter().any(|proxy| proxy.report.pools.contains_key(&pool.name));
     let is_early = known == NO_VERSION && !is_known && view.now.since(view.node.started) < REPORTED_MS;
-    // Another ring is recognised by the report of the proxy.
+    // A client with a lost version may have a different ring. Wait for a proxy's report, which identifies the ring.
     let has_reported = |proxy: &ObservedProxy| proxy.report.pools.get(&pool.name) == Some(&known);
     let is_unknown = state.is_version_lost(pool, known) && !proxies.iter().any(has_reported);
     is_early || is_unknown || proxies.iter().any(|proxy| proxy.report.is_ahead_of_backup(state, pool))

@@ -51,7 +51,7 @@ fn page(text: &str) -> String {
     });
     let mut body = String::new();
     html::push_html(&mut body, events);
-    // Alerts link to the entry of their kind.
+    // Alerts link to the entry for their kind of problem, so the entries need anchors.
     let body = with_targets(&body);
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" \

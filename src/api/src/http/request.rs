@@ -89,7 +89,7 @@ impl HttpRequest {
         let request = Self {
             method,
             target,
-            // The host in a URL overrides the header.
+            // The host in an absolute URL overrides the `Host` header.
             has_rebindable_host: match authority {
                 Some(authority) => is_rebindable(authority.as_bytes()),
                 None => values("host").any(is_rebindable),
@@ -116,7 +116,7 @@ fn is_rebindable(authority: &[u8]) -> bool {
         let without_zone = literal.split('%').next().unwrap_or_default();
         return without_zone.parse::<Ipv6Addr>().is_err();
     }
-    // Some programs omit the brackets.
+    // Some clients omit the brackets around an IPv6 address.
     let is_ipv6 = [host, &authority].iter().any(|text| text.parse::<Ipv6Addr>().is_ok());
     let name = host.strip_suffix('.').unwrap_or(host);
     let is_localhost = name == "localhost" || name.ends_with(".localhost");
@@ -127,7 +127,7 @@ fn is_rebindable(authority: &[u8]) -> bool {
 /// high as plain text.
 fn prefers_html(accepted: &[u8]) -> bool {
     let accepted = std::str::from_utf8(accepted).unwrap_or_default().to_ascii_lowercase();
-    // Without a weight, a type has the greatest: 1. Weights have one digit before the point, so they compare as text.
+    // The default weight is 1, the maximum. Weights have one digit before the point, so they compare as text.
     let weight = |wanted: &str| {
         let mut types = accepted.split(',').map(|one| one.split(';').map(str::trim));
         types.find_map(|mut parts| {

@@ -44,7 +44,7 @@ impl Status {
     fn of_error(error: &str) -> Self {
         match ErrorReplyKind::of(error) {
             ErrorReplyKind::LoginRequired | ErrorReplyKind::WrongPassword => Self::LoginRequired,
-            // Perhaps no user has a password: a browser must not ask for one whenever a host is looked at.
+            // Not 401, which makes a browser prompt for a password: the cluster may have no user with one.
             ErrorReplyKind::UserRequired | ErrorReplyKind::NotPermitted => Self::Forbidden,
             ErrorReplyKind::Loading | ErrorReplyKind::NoLeader | ErrorReplyKind::OutcomeUnknown => Self::Unavailable,
             ErrorReplyKind::NoSuchGroup | ErrorReplyKind::NoSuchPool | ErrorReplyKind::NoSuchName => Self::NotFound,
@@ -192,7 +192,7 @@ impl HttpResponse {
             Format::Style => "text/css; charset=utf-8",
             Format::Script => "text/javascript; charset=utf-8",
         };
-        // The path of a script changes with its content.
+        // The paths of scripts and styles change with their content, so browsers may cache them indefinitely.
         let cache = match self.format {
             Format::Style | Format::Script => "max-age=31536000, immutable\r\nVary: Accept-Encoding",
             _ => "no-store",

@@ -116,7 +116,7 @@ impl Route {
             [b"v1", b"hosts", host] => vec![b"CFG", b"STATUS", b"HOST", host],
             [b"v1", b"pools", pool] => vec![b"CFG", b"STATUS", b"POOL", pool],
             [b"v1", b"groups", state] => vec![b"CFG", b"STATUS", b"ONLY", state],
-            // CHECK comes first, so that no name of a host can swallow it.
+            // CHECK comes first: a host named like an option, such as `reason`, would consume it as its value.
             [b"v1", b"drain", host] => {
                 let words: [&[u8]; 6] = [b"CFG", b"DRAIN", b"CHECK", b"FOR", b"1h", host];
                 return Ok(Self::Document(request(&words), DocumentKind::Drain));

@@ -143,9 +143,9 @@ fn a_path_is_a_request_of_a_client() {
         ("/v1/status", "CFG STATUS", DocumentKind::Fleet),
         ("/v1/status?rows=3", "CFG STATUS ROWS 3", DocumentKind::FirstRows(3)),
         ("/v1/status/a%20b", "CFG STATUS a b", DocumentKind::Group),
-        // Browsers and proxies take dots in a path for folders.
+        // Browsers and HTTP proxies normalize `..` in a path, so such a name goes in the query.
         ("/v1/status?group=..", "CFG STATUS ..", DocumentKind::Group),
-        // Whatever the host is called, it is only a check.
+        // The request stays a dry run even if the host is named like an option.
         ("/v1/drain/partly", "CFG DRAIN CHECK FOR 1h partly", DocumentKind::Drain),
     ] {
         let Ok(Route::Document(request, whole)) = Route::resolve(target) else {
@@ -341,7 +341,7 @@ fn the_page_has_advice_for_the_problems_of_the_manual() {
     let rows = problems.split("## Notes").next().unwrap().lines();
     let kinds = Vec::from_iter(rows.filter_map(|row| row.strip_prefix("- `")?.split('`').next()));
     assert!(kinds.len() > 30);
-    // Without a leader the band says what to do.
+    // `no-leader` needs no entry: the banner at the top of the page gives that advice.
     for kind in kinds.into_iter().filter(|kind| *kind != "no-leader") {
         assert!(
             [format!("'{kind}': "), format!("  {kind}: ")]

@@ -281,7 +281,7 @@ pub(super) fn proxies(text: &mut Exposition, view: &View<'_>) {
         let mut pools = proxy.report.pools.iter();
         pools.any(|(name, version)| {
             let pool = view.state.pool(name.as_str());
-            // Version 0: the proxy follows its groups by itself.
+            // A Sentinel-aware proxy reports version 0: it tracks its groups itself, so it is never outdated.
             *version > 0 && pool.is_some_and(|pool| *version < pool.version)
         })
     };

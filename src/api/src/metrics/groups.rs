@@ -15,7 +15,7 @@ pub(super) fn write(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
     let help = "Groups omitted from the per-group series.";
     text.gauge("cfgserver_groups_without_series", help, health.len() - groups.len());
 
-    // Written at the same time, so that each group is looked at once: the names of thousands are in no cache.
+    // Write all three metrics in one pass: with thousands of groups, every pass misses the CPU cache on each name.
     let [mut primaries, mut replicas, mut switches] = [(); 3].map(|()| Exposition::default());
     let help = "Whether the primary of a group is up. Absent while unknown.";
     let mut primary_up = primaries.metric("cfgserver_group_primary_up", MetricType::Gauge, help);

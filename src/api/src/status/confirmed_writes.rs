@@ -34,7 +34,7 @@ impl ConfirmedWrites {
             .into_iter()
             .partition(is_up);
         let mut awaited = Vec::from_iter(absent.iter().map(Address::to_string));
-        // Only the primary can show what a restarted replica had confirmed.
+        // Only the primary can show which writes a restarted replica had confirmed, so a failover waits for it.
         if awaited.is_empty() && !restarted.is_empty() {
             awaited.push(group.primary.to_string());
         }

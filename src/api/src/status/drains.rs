@@ -74,7 +74,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Findi
             if !drain.reason.is_empty() {
                 text.push_str(&format!(" ({})", drain.reason));
             }
-            // One that gets its primaries back is expected to be there.
+            // Proxies on the named hosts may be down. Omit a host that is getting its primaries back: it should be up.
             let away = drain.is_active().then(|| host.to_string());
             Finding {
                 count: 1,

@@ -108,7 +108,7 @@ impl<'a> GroupIssues<'a> {
         if refused.any(|permission| permission == RequiredCommand::SLAVEOF) {
             self.refusing_orders.push(&group.name);
         }
-        // The quorum has a line of its own.
+        // `usize::MAX` suppresses the quorum warning, which is a separate finding.
         if !warnings(group, usize::MAX, sources.sightings).is_empty() {
             self.warned.push(&group.name);
         }
@@ -459,7 +459,7 @@ fn without_primary(groups: Vec<&GroupRow>) -> Option<Finding> {
 }
 
 fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
-    // A replica that may not be promoted is a copy.
+    // A replica that cannot be promoted still has the data, so its group is not reported as having no healthy replica.
     let alone = groups.iter().all(|row| row.condition.copies <= 1);
     let text = match (groups.as_slice(), alone) {
         ([row], true) => format!("has no healthy replica and cannot fail over: {}", row.condition.reason),

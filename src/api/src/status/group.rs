@@ -149,7 +149,7 @@ impl GroupStatus {
                 server: server.name.to_string(),
             })
         });
-        // The row of a replica has that as its reason.
+        // Only the primary's quarantine needs a warning: a replica's is shown as the reason in its row.
         let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
         let of_primary = quarantine.map(|why| format!("the primary is quarantined and is not reconfigured: {why}"));
         Self {

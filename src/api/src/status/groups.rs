@@ -88,7 +88,7 @@ impl GroupList {
     pub fn new(sources: &StatusInput<'_>, shared: &GroupFilter) -> Self {
         let groups = sources.state.groups_by_name();
         let mut rows: Vec<ListedGroup> = groups.filter_map(|group| listed(sources, group, shared)).collect();
-        // The names keep their order.
+        // The sort is stable, so groups of equal health stay in name order.
         rows.order_by_key(|listed| listed.row.condition.health);
         let most = match shared {
             GroupFilter::Text(_) => FOUND_MAX,

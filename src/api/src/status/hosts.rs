@@ -40,7 +40,7 @@ impl HostContributions {
         let lost = seen.get(&switch.from).filter(|sighting| down_since(sighting).is_some());
         let replaced_ms = lost.and_then(|lost| {
             let silent_ms = sources.now.since(lost.ok_reply_at);
-            // A switch from before that has another cause.
+            // Ignore a failover from before the instance became unreachable: it had another cause.
             switch.at.0.checked_sub(sources.times.log.0.saturating_sub(silent_ms))
         });
         self.0.extend(replaced_ms.map(|replaced_ms| {

@@ -19,7 +19,7 @@ impl FleetStatus {
             row.add_reports(keepers);
             self.add_problems(problems(row, now).into_iter().chain(wrong_clock(row, keepers)));
             self.notes.extend(notes(row, now));
-            // Everybody who may see the status would see names of keys.
+            // Remove the key names, which would otherwise be visible to everyone who may read the status.
             let report = &mut row.report;
             (report.recent, report.held_keys, report.differing) = Default::default();
         }

@@ -24,7 +24,7 @@ pub(super) fn assess(
 ) -> (GroupCondition, Selection) {
     let selection = look(sources, group, seen, select);
     let health = match health(sources, group, seen, || selection.chosen.is_some()) {
-        // A node that has just started has yet to see the replicas.
+        // A node that has just started has not probed the replicas yet, so it must not report them as unhealthy.
         GroupHealth::OneCopy
             if selection
                 .ineligible
@@ -100,7 +100,7 @@ fn describe(
         GroupHealth::Ok => String::new(),
         GroupHealth::NoPrimary => {
             let why = why_not_replaced(sources, group, seen, selection);
-            // With only a replica named, an operator would start the instance that has the older data.
+            // Name the primary too: otherwise an operator would restart the named replica, which has older data.
             match primary.and_then(down_since) {
                 Some(_) => format!("primary {} is down; {why}", group.primary),
                 None => why,
@@ -134,7 +134,7 @@ pub(super) fn without_primary(group: &Group, seen: &BTreeMap<Address, Sighting>)
     if !primary.is_some_and(|sighting| sighting.verdict == Verdict::Up) {
         return Some(GroupHealth::Unknown);
     }
-    // Lookups do not name it.
+    // Lookups do not return an unproven primary, so for clients the group has none.
     group.unproven.then_some(GroupHealth::NoPrimary)
 }
 
@@ -202,9 +202,9 @@ fn why_not_replaced(
             Some(when) => format!("failover {when}: {}", against_replicas(selection)),
             None => against_replicas(selection),
         },
-        // The brake is not what has to be repaired.
+        // With all instances down, report the replicas: they are what needs repair, not the failover backoff.
         Some(FailoverBlocker::Braked(_)) if all_are_down => against_replicas(selection),
-        // Somebody gave the address of a replica to SENTINEL MONITOR.
+        // The monitored instance is itself a replica: SENTINEL MONITOR was given the wrong address.
         Some(FailoverBlocker::NoReplica) if follows.is_some() => {
             let other = follows.map(|other| other.to_string()).unwrap_or_default();
             format!("it is a replica of {other}: monitor that instance instead")

@@ -120,7 +120,7 @@ pub(super) fn replication_lag(
     let replid = primary_info.lineage.as_ref().map_or("", |lineage| &lineage.replid);
     // While the primary is down, the replica's data gets no older than the primary's last write.
     let (mut written, mut at) = (primary_info.primary_offset, primary.last_info_at);
-    // An offset in an unrelated stream says nothing about this one.
+    // The replica's offset is comparable only if its replication history is related to the primary's.
     let lineages = primary_info.lineage.as_ref().zip(info.lineage.as_ref());
     let is_related = lineages.is_none_or(|(of_primary, own)| of_primary.related(own));
     let reported = if is_related { info.replica_offset } else { 0 };
@@ -128,10 +128,11 @@ pub(super) fn replication_lag(
         // The last writes of a dead primary may have arrived without being acknowledged.
         Some(bytes) if primary.verdict.is_down() => written.saturating_sub(bytes).max(reported),
         Some(bytes) => written.saturating_sub(bytes),
-        // Offsets advance only once a replica has connected: 0 would pass for "in sync".
+        // A primary's offset stays 0 until its first replica connects, which would look like zero lag.
         None if !is_related && written == 0 => return None,
         None => {
-            // The primary does not list replicas of a keeper. Writes since the replica's INFO are no lag.
+            // The primary does not list a keeper's replicas. Use its offset at the time of the replica's INFO, so that
+            // later writes do not count as lag.
             if let Some(then) = replica.last_info_at.filter(|then| Some(*then) < at)
                 && replica.verdict == Verdict::Up
                 && info.is_streaming()

@@ -59,7 +59,7 @@ struct MapPart {
 impl MapPart {
     /// Stores the value and returns whether it changed.
     fn set(&mut self, value: &impl Serialize, version: u64) -> bool {
-        // Nothing in it can fail to be written.
+        // Serializing a part of the map cannot fail.
         let text = serde_json::to_string(value).unwrap_or_default();
         let is_new = *self.text != text;
         if is_new {

@@ -40,7 +40,7 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
         .iter()
         .filter(|id| !down.iter().any(|node| node.id == **id))
         .count();
-    // More than half of all voters decide.
+    // Raft needs a majority of all voters, including those that are down.
     let spare = match up.checked_sub(voters.len() / 2 + 1) {
         None => "failover is impossible without a majority".to_owned(),
         Some(0) => "the cluster cannot tolerate another node failure".to_owned(),
@@ -105,7 +105,7 @@ pub(super) fn is_short_of_space(node: &NodeStatus) -> bool {
 /// Reports nodes that are low on disk space.
 pub(super) fn without_space(sources: &StatusInput<'_>) -> Option<Finding> {
     let node = sources.node;
-    // Nodes of older versions report only that their space is used up.
+    // Nodes of older releases report only a full disk (`lacks_room`), not a nearly full one.
     let is_short = |peer: &&PeerStatus| peer.lacks_room || peer.complaints.little_space;
     let others = node.peers.iter().filter(is_short).map(|peer| peer.id);
     let full: Vec<NodeId> = is_short_of_space(node)
@@ -155,7 +155,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding
 pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
     let node = sources.node;
     let others = node.peers.iter().filter(|peer| !peer.down);
-    // More is known of the own certificates.
+    // This node's own certificates are reported below, in more detail.
     let own = NodeWarnings {
         certificate: false,
         ..node.complaints

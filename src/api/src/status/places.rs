@@ -109,7 +109,7 @@ pub(super) fn notes(rows: &[ColocatedGroupRow]) -> Vec<Finding> {
             ),
         };
         let count = rows.len() as u64;
-        // The names are in the rows.
+        // The note needs no group names: the status lists them in separate rows.
         Some(Finding {
             count,
             ..note(kind, "note", text, &[])

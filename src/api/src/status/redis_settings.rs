@@ -25,7 +25,7 @@ impl FleetStatus {
             ..Finding::default()
         };
         match stage {
-            // Somebody has corrected the instances since.
+            // A stopped rollout is no longer a problem once the instances have been corrected.
             Some(RolloutStage::Stopped { .. }) if differing == 0 => {}
             Some(RolloutStage::Stopped {
                 group,

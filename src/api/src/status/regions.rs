@@ -194,7 +194,7 @@ impl<'a> RegionScan<'a> {
         let now = sources.times.log;
         let row = |(name, mut row): (&str, RegionRow)| {
             name.clone_into(&mut row.name);
-            // A region without instances only has nodes, and is not meant to take over.
+            // A region with nodes but no instances is not meant to take over, so it lacks no replicas.
             if !name.is_empty() && row.primaries + row.replicas > 0 {
                 row.without_replica = self.unjoined - self.unjoined_in.get(name).copied().unwrap_or(0);
             }

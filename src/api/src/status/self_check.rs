@@ -60,7 +60,7 @@ impl SelfCheck {
         }
         let has_applied = std::mem::replace(&mut self.last_applied, node.last_applied) != node.last_applied;
         let cannot_commit = node.last_log > node.last_applied && !has_applied;
-        // Without a vote of another node, no quorum above 1 is reached.
+        // A leader that no peer can connect to receives no votes, so it cannot reach a quorum above 1.
         let is_unreachable = node.peers.iter().any(|peer| peer.cannot_call)
             && node.peers.iter().all(|peer| peer.cannot_call || peer.down);
         let is_stuck = node.leads() && (node.lacks_lease || cannot_commit || is_unreachable);

@@ -124,7 +124,7 @@ impl<'a> FleetSurvey<'a> {
                 without_pool.add(*health);
             }
         }
-        // The names keep their order.
+        // The sort is stable, so groups of equal health stay in name order.
         attention.order_by_key(|row| row.condition.health);
         let nodes = nodes(sources, &zones);
         let mut others = regions.problems();
@@ -321,7 +321,7 @@ fn was_changed(state: &State, group: &Group) -> bool {
             .iter()
             .any(|setting| settings::belongs_to_row(row, setting))
     };
-    // Of groups that are older than inheritance, nobody knows.
+    // A group that predates inheritance has no record of its overrides, so none are checked.
     let own = group.own.names.iter().flatten();
     let mut own = own.filter_map(|name| settings::find(name.as_bytes()));
     config != group.config

@@ -42,7 +42,8 @@ fn request(words: &[&str]) -> Request {
 /// The document of `cfgserver status`.
 impl Document for FleetStatus {
     fn further(&self) -> Vec<Request> {
-        // Without a leader, a node would look for it longer than a client waits. A node of this version has added them already.
+        // Without a leader, these requests would wait for one longer than the client's timeout. If `proxies` is set,
+        // the node has already completed the document.
         match self.source.is_current() && self.proxies.is_none() {
             true => {
                 let mut further = vec![request(&["CFG", "PROXIES"]), request(&["CFG", "ROLLOUT"])];
@@ -57,7 +58,7 @@ impl Document for FleetStatus {
         if let Some(proxies) = replies.first().and_then(proxies) {
             self.add_proxies(proxies);
         }
-        // An older node does not know them.
+        // A node of an older release rejects the next two requests, so ignore error replies.
         if let Some(Reply::Bulk(report)) = replies.get(1)
             && let Ok(report) = serde_json::from_slice(report)
         {

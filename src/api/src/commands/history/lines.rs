@@ -32,7 +32,7 @@ fn changes(changed: &OperatorChange, full: bool) -> Vec<String> {
     let mut lines = Vec::new();
     let mut values = changed.values.as_slice();
     while let Some(first) = values.first() {
-        // Each new group has other instances.
+        // Merge added or removed objects without comparing their values: new groups all differ in their instances.
         let is_like_first = |value: &ChangedValue| {
             let is_added = |value: &ChangedValue| value.before.is_none();
             let is_whole = value.option.is_empty() && first.option.is_empty();

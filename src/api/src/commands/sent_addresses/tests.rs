@@ -183,7 +183,7 @@ fn a_name_that_was_looked_up_in_vain_is_the_only_one_that_concerns_its_proxy() {
         moved(&mut told, &state, SwitchFilter::Always).is_empty(),
         "it was told no address"
     );
-    // A name that cannot be one is not kept, but says who asks.
+    // An invalid name is not stored, but still marks the client as one that looks groups up by name.
     let mut told = SentAddresses::default();
     told.record_failed_lookup(&state, b"no name");
     assert!(!told.concerns(SwitchFilter::BySignature, "a-1", &at(1).into()));

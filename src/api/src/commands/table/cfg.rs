@@ -83,7 +83,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         usage: "[<pattern>]",
         summary: "Returns the settings that differ between Redis instances, as JSON for cfgserver config. Secrets are not shown.",
         since: "0.2.0",
-        // The leader connects to all instances.
+        // The command only reads, but is restricted like a change: it makes the leader connect to all instances.
         changes: cluster,
         run: Plain(redis_settings::config),
         ..CFG_ROW
@@ -234,7 +234,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         usage: "<document> [<document> ...]",
         summary: "Returns what a fleet file would change, without applying it. Used by cfgserver plan.",
         since: "0.2.0",
-        // The leader connects to the instances that the file names.
+        // The command only reads, but is restricted like a change: the leader connects to the file's instances.
         changes: cluster,
         run: Plain(fleet::plan),
         ..CFG_ROW

@@ -149,7 +149,7 @@ impl LoadHistory {
             ((pool, servers), load)
         });
         let mut busiest = most(pools, POOLS_LISTED, |load| load.requests_per_second);
-        // Rows would change places with every sample.
+        // Sort by name: rows in load order would change places with every sample.
         busiest.order_by_key(|((pool, _), _)| &pool.name);
         let rows = busiest.into_iter().map(|((pool, servers), load)| PoolLoad {
             name: pool.name.to_string(),

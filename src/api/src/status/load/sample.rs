@@ -29,7 +29,7 @@ impl Counter {
         let total = info.requests.total;
         let per_second = match last {
             Some(last) if at.since(last.at) < RATE_MS_MIN => return last,
-            // Without a restart or CONFIG RESETSTAT.
+            // The difference is valid only if neither a restart nor CONFIG RESETSTAT has reset the counter.
             Some(last) if total >= last.total && info.uptime_s >= at.since(last.at) / 1_000 => {
                 (total - last.total).saturating_mul(1_000) / at.since(last.at)
             }
@@ -142,7 +142,7 @@ impl SampledMinutes {
                     LoadSeries::default()
                 }
             });
-            // The first INFO comes a moment after the first sample: the time without it is no dip.
+            // Discard the empty samples from before the first INFO reply: they would show as a dip in the mean.
             let earlier = if curve.now.memory.memory_used == 0 {
                 0
             } else {

@@ -147,7 +147,7 @@ fn nodes<'a>(cluster: &'a RedisCluster, picture: &RedisClusterSnapshot) -> Vec<C
     };
     let seen = picture.nodes.iter().map(|(id, node)| {
         let primary = node.shard.and_then(|shard| picture.primary(shard));
-        // When most nodes are dead, the others never agree on that.
+        // Apply the node timeout here too: without a majority, the surviving nodes never mark a node as failed.
         let is_down = node.down_ms().is_some() || node.unreachable_ms().is_some_and(|ms| ms >= picture.node_timeout_ms);
         let state = match picture.is_primary(id) {
             true if is_down => CellState::Lost,

@@ -46,7 +46,7 @@ fn a_client_gets_only_what_has_changed_since_its_picture() {
     );
     assert!(states(&later).contains(&"down"));
 
-    // The picture of a former process has the same numbers.
+    // A restarted node reuses version numbers, so a snapshot id from before the restart must get the whole map.
     assert_eq!(read(&mut MapCache::default(), &bench, &first)["whole"], true);
 }
 

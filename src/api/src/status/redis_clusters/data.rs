@@ -14,7 +14,7 @@ impl Findings<'_> {
         for (shard, _, primary) in picture.primaries() {
             let refusals = primary.report().into_iter().flat_map(|its| &its.write_refusals);
             let reasons = Vec::from_iter(refusals.map(|refusal| in_words(*refusal)));
-            // A new primary has no replica for a moment.
+            // Skip a shard during a switchover: its new primary briefly has no replica, and may refuse writes for that.
             let is_moving = input.cluster.work.moving.iter().any(|moving| moving.shard == shard);
             if !reasons.is_empty() && !is_moving {
                 let text = format!("refuses writes at {}: {}", primary.address, reasons.join("; "));
@@ -74,7 +74,7 @@ impl Findings<'_> {
 
     fn risky_settings(&mut self) {
         let (input, picture) = (self.input, self.input.snapshot);
-        // Replicas are compared with their primaries, since some keep their files on replicas only.
+        // Compare a replica only with its own primary: some deployments enable persistence on replicas only.
         let nodes = picture.nodes.iter().filter_map(|(id, node)| {
             let compared = Some(node.shard?).filter(|_| !picture.is_primary(id));
             Some((

@@ -295,7 +295,8 @@ impl Findings<'_> {
             );
             return self.problem(Problem::PrimaryDown, "a primary is down", what, text);
         }
-        // Nothing is guessed about nodes that cannot be read, and a promotion interrupts the copies for a moment.
+        // Do not report a missing replica while a node's state is unknown, or while a switchover briefly interrupts
+        // replication.
         let is_unknown = |node: &&ObservedClusterNode| !node.is_up() && node.down_ms().is_none();
         let is_moving = self
             .input

@@ -35,7 +35,7 @@ pub(super) fn add(found: &mut Findings<'_>) {
     let mut named = BTreeSet::new();
     for place_of in places {
         for (place, number) in decisive(&hosts, place_of) {
-            // A zone that has no more than such a host is no news.
+            // Skip a zone whose primaries are all on a host that is already reported.
             if !named.insert(Vec::from_iter(
                 hosts.iter().map(|host| place_of(*host).as_ref() == Some(&place)),
             )) {
@@ -50,7 +50,7 @@ pub(super) fn add(found: &mut Findings<'_>) {
                 .nodes
                 .values()
                 .any(|node| input.state.drain(node.address.ip).is_some());
-            // Where no other distribution is better, an operator can do nothing about it tonight.
+            // If rebalancing would not help, or a host is drained, an operator cannot fix this now: make it a note.
             match decisive(&spread, place_of).is_empty() && !is_drained {
                 true => found.problem(
                     Problem::OnePlace,
