@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn every_short_text_is_returned_unchanged() {
         let (alphabet, mut layouts) = (*b"a:\r\n", InfoLayouts::default());
-        // Held, so that later texts share their samples.
+        // Keep the stored replies alive, so that later texts share their layouts.
         let mut stored = Vec::new();
         for length in 0..=7 {
             for number in 0..1_usize << (2 * length) {

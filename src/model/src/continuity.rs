@@ -68,7 +68,7 @@ impl Continuity {
         match (before.role, info.role) {
             (Role::Replica, Role::Primary) => (self.promoted_at, self.streamed) = (Some(now), None),
             (Role::Primary, Role::Replica) => {
-                // Its replies to PING since that INFO did not show its role.
+                // PING does not show the role, so the instance is known to have been a primary only until that INFO.
                 self.served_at = self.served_at.map(|at| at.min(read_at));
                 (self.promoted_at, self.streamed) = (None, None);
             }

@@ -47,7 +47,7 @@ impl HostPort {
             return format!("[{ip}]:{port}").parse();
         }
         let is_whole = text.contains(':') && !text.ends_with(']');
-        // A port alone, or a part of an IPv4 address, would be looked up as the address of another host.
+        // Reject a bare port or a partial IPv4 address: the resolver would read it as the address of another host.
         let last = text.rsplit('.').next().unwrap_or_default();
         let is_number = last.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<Ipv4Addr>().is_err();
         if is_whole || is_number {

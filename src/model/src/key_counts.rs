@@ -67,7 +67,7 @@ impl KeyCounts {
             };
             former = Some(std::mem::replace(self, present));
         }
-        // A new copy may begin at an earlier place than the last one ended.
+        // Drop samples at or past this offset: a full resync can move the offset backwards.
         self.places.retain(|known| known.offset < count.offset);
         if self.places.len() == SAMPLES_MAX {
             self.places.remove(0);

@@ -54,7 +54,7 @@ impl Group {
     /// and this group's primary no longer has.
     pub fn carry_over_histories(&mut self, before: &Self) {
         if self.histories != before.histories {
-            // One entry of the log may put a group twice, each time from what it was before.
+            // A log entry may store a group twice from the same old copy. Keep the ids that the first store added.
             self.histories.retain(|id| !before.histories.contains(id));
             self.histories.extend(before.histories.iter().cloned());
         }

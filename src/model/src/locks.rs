@@ -92,7 +92,7 @@ mod order {
 
     #[track_caller]
     pub(super) fn enter(inner: LockName) -> LockName {
-        // The innermost lock suffices: the outer ones are already ordered before it.
+        // Checking the innermost held lock suffices: the outer ones are already ordered before it.
         if let Ok(Some(outer)) = HELD.try_with(|held| held.borrow().last().copied())
             && let Some(cycle) = nest(outer, inner, Location::caller())
         {

@@ -48,7 +48,7 @@ impl InstanceUsers {
     pub fn missing_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
         let may_log_in = |(name, passwords): &(&String, &BTreeSet<String>)| {
             let own = self.0.get(*name);
-            // Clients of the default user send a password alone, which Redis refuses where that user has none.
+            // Clients of the default user send `AUTH <password>`, which Redis rejects if that user has no password.
             let takes_any = |own: &BTreeSet<String>| own.contains(NO_PASSWORD) && *name != Self::DEFAULT_USER;
             own.is_some_and(|own| takes_any(own) || own.is_superset(passwords))
         };

@@ -74,7 +74,7 @@ impl FromStr for Network {
             None => bits(given),
         };
         let address = given.to_canonical();
-        // A mapped network has the 96 bits before the IPv4 address in its prefix.
+        // The prefix length of an IPv4-mapped network includes the 96 bits before the IPv4 address.
         let mapped_bits = bits(given) - bits(address);
         let prefix = prefix.checked_sub(mapped_bits).ok_or_else(wrong)?;
         let network = Self(IpNet::new(address, prefix).map_err(|_| wrong())?.trunc());

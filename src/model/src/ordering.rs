@@ -46,7 +46,7 @@ impl<T> OrderBy<T> for [T] {
 fn sorting_swaps(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut sorted: Vec<usize> = (0..count).collect();
     sorted.sort_by(|left, right| compare(*left, *right));
-    // Elements are named by their original positions.
+    // An element is identified by its original position.
     let mut element_at: Vec<usize> = (0..count).collect();
     let mut position_of = element_at.clone();
     let swap = |(position, element): (usize, usize)| {

@@ -372,7 +372,7 @@ impl RedisCluster {
         if let Some(fewest) = nodes.values().min().filter(|_| self.work.slots.is_none()) {
             let ClusterShape { shards, replicas } = &mut config.shape;
             *shards = shards.and(u16::try_from(nodes.len()).ok());
-            // A replacement adds a node before it takes one away.
+            // A replacement adds a node before it removes one, so the replica count is temporarily off.
             *replicas = replicas.map(|wanted| {
                 if self.work.replacing.is_some() {
                     wanted

@@ -72,7 +72,7 @@ pub struct HashTagError;
 impl HashTag {
     /// A hash tag from its two characters.
     pub fn new(text: &str) -> Result<Self, HashTagError> {
-        // The proxies count bytes.
+        // The proxies require two bytes, not two Unicode characters.
         if text.len() == 2 {
             Ok(Self(text.into()))
         } else {

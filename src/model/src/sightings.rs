@@ -11,7 +11,7 @@ pub type ReplyJob<'a> = Box<dyn FnOnce() + Send + 'a>;
 
 /// Collects the sightings of a group's members by calling `find` for each.
 pub fn sightings_of(group: &Group, find: impl Fn(Address) -> Option<Sighting>) -> BTreeMap<Address, Sighting> {
-    // Faster than collect, which sorts the members first.
+    // Inserting in a loop is faster than `collect`, which would sort the members first.
     let mut seen = BTreeMap::new();
     for address in group.members.keys() {
         if let Some(sighting) = find(*address) {

@@ -186,7 +186,7 @@ mod tests {
         }
         let side = ClusterTag::new(Some(&id), 0, &OrderAuthority::Ready);
         assert_eq!(side.to_string(), "00112233.0.watches");
-        // Addresses stand at the same place in names of released versions.
+        // Older releases put an address in this part of the connection name.
         for other in ["10.0.0.1:6379", "[fd00::1]:6379", "settings", "", ".1", "a.b.c"] {
             assert_eq!(ClusterTag::parse(other), None, "{other}");
         }

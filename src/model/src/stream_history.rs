@@ -49,7 +49,8 @@ impl StreamHistory {
         };
         if self.present.replid.as_ref() != Some(&lineage.replid) {
             let ended = std::mem::take(&mut self.present);
-            // A restarted primary draws another id when its first replica connects. No replica has the id before that.
+            // A restarted primary changes its replication id again when its first replica connects. No replica has
+            // the interim id, whose offset stays 0, so its samples must not replace the former history.
             if ended.moments.last().is_some_and(|(_, written)| *written > 0) {
                 self.former = ended;
             }
@@ -110,7 +111,7 @@ impl OffsetSamples {
 
     fn note(&mut self, offset: u64, now: Instant) {
         if self.moments.len() == MOMENTS_MAX {
-            // The gap that a moment leaves matters less the longer ago it was.
+            // Drop the sample that leaves the smallest gap relative to its age: older history may be coarser.
             let gap = |place: &usize| {
                 let [before, at, after] = [place - 1, *place, place + 1].map(|place| self.moments[place].0);
                 after.since(before) * 1_000 / now.since(at).max(1)
@@ -151,7 +152,7 @@ mod tests {
         }
         assert_eq!(written.first_exceeded_at("another", 0), None);
 
-        // It was restarted, and its replicas do not follow it yet.
+        // The primary has restarted, and its replicas have not reconnected yet.
         let restarted = Lineage {
             replid: "restarted".into(),
             replid2: None,

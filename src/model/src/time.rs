@@ -18,7 +18,7 @@ impl Timestamp {
     pub fn date_and_time(self) -> (String, String) {
         let seconds = self.0 / 1000;
         let (days, rest) = (seconds / 86_400, seconds % 86_400);
-        // Years begin in March, so that a leap day is the last one.
+        // Count years from March, so that the leap day is the last day of a year.
         let shifted = days + 719_468;
         let (era, day) = (shifted / 146_097, shifted % 146_097);
         let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;

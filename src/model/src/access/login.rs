@@ -84,7 +84,7 @@ impl AuthState {
             Self::User(identity) => identity.user(users),
             Self::Deleted => None,
             Self::Unsettled | Self::Required if users.default_user().is_open() => Some(users.default_user().as_ref()),
-            // It may have subscribed before the node knew that a password is needed.
+            // The client may have subscribed before the node learned that a password is required.
             Self::Unsettled | Self::Required => return channels.next().is_none() && patterns.next().is_none(),
         };
         user.is_some_and(|user| {

@@ -184,7 +184,7 @@ impl PoolAllowlist {
     /// Validates that BDRP can enforce this list: no conflicting overlaps, not too many addresses,
     /// and not too far apart.
     pub fn check(&self) -> Result<(), AllowlistError> {
-        // Of two ranges that overlap, one has the other one, and comes first.
+        // CIDR ranges overlap only if one contains the other, and the outer range sorts first.
         let mut apart: Vec<(ClientRange, ClientRights)> = Vec::new();
         for (inner, rights) in self.iter() {
             match apart.last() {
@@ -223,7 +223,7 @@ fn check_distances(ranges: &[ClientRange]) -> Result<(), AllowlistError> {
     if distance(first.first, last.last()) < HALF || gaps.any(|gap| gap > HALF) {
         return Ok(());
     }
-    // The first one, and those before and behind the half that begins there.
+    // Report the first range, and the two on either side of the point half the address space away from it.
     let far = ranges.partition_point(|range| distance(first.first, range.last()) < HALF);
     let mut apart: Vec<ClientRange> = [0, far.saturating_sub(1), far]
         .iter()

@@ -302,7 +302,7 @@ impl PoolConfig {
             }
         }
         let total: u64 = self.servers.iter().map(|server| u64::from(server.weight)).sum();
-        // The proxies read a weight as a signed number.
+        // The proxies read weights as signed 32-bit integers.
         if total > i32::MAX as u64 {
             return Err(PoolConfigError::TooHeavy);
         }

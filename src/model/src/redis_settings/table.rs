@@ -155,7 +155,7 @@ pub const CLUSTER_TABLE: &[RedisSetting] = &[
     row("cluster-allow-replica-migration", RedisValueKind::Switch, "6.2"),
     row("cluster-link-sendbuf-limit", size(0), "7.0"),
     row("cluster-migration-barrier", number(0, INT), "3.0"),
-    // Below that, the nodes take each other for dead all the time.
+    // With a timeout below 100 ms, the nodes constantly mark each other as failed.
     row("cluster-node-timeout", number(100, LONG), "3.0"),
     row("cluster-replica-validity-factor", number(0, INT), "3.0").was("cluster-slave-validity-factor"),
     row("cluster-require-full-coverage", RedisValueKind::Switch, "3.0"),

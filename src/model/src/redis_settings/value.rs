@@ -96,7 +96,7 @@ impl RedisValueKind {
     /// Whether a `CONFIG GET` reply matches the desired value.
     pub(super) fn holds(self, wanted: &str, present: &str) -> bool {
         if self == Self::BufferLimits {
-            // Classes that are not named keep their limits.
+            // CONFIG SET leaves unnamed client classes unchanged, so compare only the named ones.
             let (Some(wanted), Some(present)) = (buffer_limits(wanted), buffer_limits(present)) else {
                 return false;
             };
@@ -107,7 +107,7 @@ impl RedisValueKind {
             let is_hidden = |letter: &char| present.contains('A') && HIDDEN_EVENTS.contains(*letter);
             return wanted.symmetric_difference(&shown).all(is_hidden);
         }
-        // A value that is refused here may still be there.
+        // The instance may have a value that `normal` rejects, which counts as a mismatch.
         self.normal(present).is_ok_and(|present| present == wanted)
     }
 
@@ -175,7 +175,7 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
         "gb" => 1 << 30,
         _ => return None,
     };
-    // Redis has signed numbers in many places.
+    // Redis stores many sizes as signed integers, so the value must fit in an `i64`.
     let bytes = digits.parse::<u64>().ok()?.checked_mul(unit)?;
     i64::try_from(bytes).ok().map(|_| bytes)
 }
@@ -325,7 +325,7 @@ mod tests {
             ("AK", "AKE", false, false),
             ("nK", "K", false, false),
             ("xE", "xE", true, false),
-            // Redis 6.0 has no letter for modules.
+            // Redis 6.0 has no event class for modules (`d`).
             ("g$lshzxetK", "AK", true, true),
         ] {
             assert_eq!(events.holds(wanted, present), holds, "{wanted} {present}");

@@ -203,7 +203,7 @@ impl Boundary {
         if bytes.len() >= self.position + self.limits.line_bytes_max + 2 {
             return Err(ReplyDecodeError::LineTooLong);
         }
-        // The last byte may be the first half of the line end.
+        // Scan the last byte again next time: it may be the CR of a CRLF.
         self.scanned = last.saturating_sub(1).max(self.scanned);
         Ok(None)
     }

@@ -11,7 +11,7 @@ pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
         return pattern.is_empty();
     }
     let (mut pattern, mut text) = (pattern, text);
-    // Where to continue after a mismatch: the pattern behind the last `*`, and the text that was tried last.
+    // The backtracking point for a mismatch: the pattern after the last `*`, and the text last tried against it.
     let mut retry: Option<(&[u8], &[u8])> = None;
     while !text.is_empty() {
         if let [b'*', rest @ ..] = pattern {

@@ -266,7 +266,7 @@ fn jenkins(key: &[u8]) -> u32 {
     const START: u32 = 0xdead_beef + 13;
     let start = START.wrapping_add(key.len() as u32);
     let (mut a, mut b, mut c) = (start, start, start);
-    // The last block is mixed in another way, also when it is whole.
+    // The last block gets the final mix instead of the regular one, even if it has all 12 bytes.
     let (blocks, last) = key.split_at(key.len().saturating_sub(1) / 12 * 12);
     let word = |block: &[u8], at: usize| little_endian(&block[at.min(block.len())..(at + 4).min(block.len())]);
     let take = |block: &[u8], a: &mut u32, b: &mut u32, c: &mut u32| {

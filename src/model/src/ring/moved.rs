@@ -60,7 +60,7 @@ impl fmt::Display for KeyFraction {
 pub fn moved_fraction(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -> bool) -> KeyFraction {
     let differ = |one: u32, other: u32| match (before.server_at(one), after.server_at(other)) {
         (Some(one), Some(other)) => !same(one, other),
-        // Keys that had no place have nothing to lose.
+        // A key that had no server before does not count as moved.
         (one, _) => one.is_some(),
     };
     let count = |count: u64, hashes: &dyn Fn(u32) -> (u32, u32)| {

@@ -49,7 +49,7 @@ macro_rules! table {
                 $(Setting::$change(_) => &$row,)*
                 $(Setting::$later_change(_) => &$later_row,)*
                 Setting::RenameCommand { .. } => &$renames,
-                // It is only made of names that are in the table.
+                // `Inherit` is built only from names in the table, so the fallback is never used.
                 Setting::Inherit(name) => find(name.as_bytes()).unwrap_or(&QUORUM),
             }
         }
@@ -65,7 +65,7 @@ macro_rules! table {
     };
 }
 
-// New ones go to the end, where clients that read by position do not miss them.
+// Add new settings at the end: clients that read fields by position depend on this order.
 table! {
     QUORUM: Quorum(quorum),
     DOWN_AFTER: DownAfterMs(down_after_ms),
@@ -115,7 +115,7 @@ pub fn clamp_to_minimums(config: &GroupConfig) -> GroupConfig {
 /// Returns the cluster feature level that this change requires.
 pub fn level(setting: &Setting) -> u32 {
     match setting {
-        // Older nodes know neither the word nor the settings that are newer than they are.
+        // Nodes below level 3 do not know `Inherit`, and the setting itself may require a higher level.
         Setting::Inherit(_) => row(setting).level.max(3),
         own => row(own).level,
     }
@@ -146,7 +146,7 @@ pub fn apply(config: &mut GroupConfig, setting: &Setting) -> Option<String> {
             rename(&mut config.renamed, command, to)?;
             Some(format!("{command} {to}"))
         }
-        // The value comes from elsewhere.
+        // `Inherit` has no value to store: `inherit` computes it from the inherited levels.
         Setting::Inherit(name) => find(name.as_bytes()).map(|_| INHERIT.to_owned()),
         own => {
             replace(config, own);

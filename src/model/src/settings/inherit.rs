@@ -10,7 +10,7 @@ pub fn inherit<'a>(
     own: &GroupOverrides,
     levels: impl Iterator<Item = &'a [Setting]>,
 ) -> GroupConfig {
-    // One down vote is never enough by default: without a quorum to inherit, a group keeps the one that it has.
+    // With no quorum to inherit, keep the group's own: the built-in quorum of 1 would let a single vote decide.
     let mut inherited = GroupConfig {
         quorum: config.quorum,
         ..GroupConfig::default()
@@ -40,7 +40,7 @@ fn put_level(config: &mut GroupConfig, level: &[Setting]) {
         config.renamed.clear();
     }
     for setting in level {
-        // What no group can have is refused where it is set.
+        // Ignore the result: invalid values were already rejected when they were set.
         _ = apply(config, setting);
     }
 }

@@ -52,7 +52,7 @@ pub fn paths(paths: &[impl AsRef<Path>]) -> String {
 fn quote(bytes: &[u8]) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:,@%+=".contains(letter);
     match std::str::from_utf8(bytes) {
-        // zsh replaces `=name` with the path of a program.
+        // Quote a leading `=`: zsh expands `=name` to the path of a program.
         Ok(text) if !text.is_empty() && !text.starts_with('=') && text.chars().all(is_plain) => text.to_owned(),
         Ok(text) if !text.contains(char::is_control) => format!("'{}'", text.replace('\'', r"'\''")),
         _ => by_printf(bytes),
@@ -62,7 +62,7 @@ fn quote(bytes: &[u8]) -> String {
 /// Spells out bytes that do not survive a terminal and a clipboard. `$'...'` would be shorter, but
 /// dash lacks it.
 fn by_printf(bytes: &[u8]) -> String {
-    // Command substitution drops trailing newlines, so these follow it literally.
+    // Command substitution drops trailing newlines, so append them literally after it.
     let newlines = bytes.iter().rev().take_while(|byte| **byte == b'\n').count();
     let mut text = String::from("\"$(printf '");
     for byte in &bytes[..bytes.len() - newlines] {

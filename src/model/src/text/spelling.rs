@@ -3,7 +3,7 @@
 /// Returns the known word with the smallest edit distance to `word`, if it is close enough.
 pub fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
-    // A third of the letters may differ, and a typing error in a short word.
+    // Allow one edit, plus one for every four letters.
     let most = 1 + word.chars().count() / 4;
     let distances = known
         .into_iter()

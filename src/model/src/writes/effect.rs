@@ -106,7 +106,7 @@ impl KeyPositions {
             Self::Stored => {
                 let is_option =
                     |word: &Bytes| word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST");
-                // The last word is no option, whatever the key is called.
+                // Skip the last argument: it cannot be the option, but may be a key named `STORE`.
                 let place = words[..words.len() - 1].iter().rposition(is_option);
                 place.map_or_else(Vec::new, |place| from(place + 1).take(1).collect())
             }

@@ -205,7 +205,7 @@ fn form(name: &[u8]) -> Option<ArgLayout> {
         b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" => ArgLayout::CountedStore,
         b"COPY" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => ArgLayout::Source(1),
         b"ZRANGESTORE" | b"GEOSEARCHSTORE" => ArgLayout::Source(2),
-        // A second key whose time has passed is removed without a trace.
+        // SORT can read keys that it does not name. MSETEX with a past expiry time removes its second key silently.
         b"SORT" | b"MSETEX" => ArgLayout::Unknown,
         _ => return None,
     })
@@ -273,7 +273,7 @@ impl WriteCommand {
                 return Some(());
             }
             ArgLayout::Members(MemberType::SortedSet, AccessKind::Replaces, step, _) => {
-                // The options of `ZADD` stand where its first score would.
+                // The options of `ZADD` come before its first score.
                 let first = 2 + words[2..].iter().position(|word| !is_zadd_option(word))?;
                 self.repeated = Some(VariadicArgs::new(first, step));
                 let is_plain = words[2..first].iter().all(|word| word.eq_ignore_ascii_case(b"CH"));
@@ -309,7 +309,7 @@ impl WriteCommand {
                         .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
                 };
                 let length = number::<usize>(words.get(first - 1)?)?.checked_mul(step)?;
-                // These conditions concern all fields together.
+                // These conditions apply to all fields together, so the fields cannot be treated separately.
                 if words.len() - first != length || step == 2 && ["FNX", "FXX", "NX", "XX"].into_iter().any(has) {
                     self.reach = WriteDependency::Unknown;
                     return None;
@@ -338,7 +338,7 @@ impl WriteCommand {
             }
             ArgLayout::Counter => (value, AccessKind::Adds),
             ArgLayout::MemberCounter(kind, place) => {
-                // A sum of fractions depends on their order.
+                // Only integer increments commute: a floating-point sum depends on the order of its terms.
                 let is_whole = number::<i64>(words.get(5 - place)?).is_some();
                 let way = if is_whole {
                     AccessKind::Adds
