@@ -61,7 +61,7 @@ impl Clock {
     pub fn advance_to(&self, time: Timestamp) {
         let ahead_ms = time.0.saturating_sub(self.cluster_time().0);
         let lead_ms = time.0.saturating_sub(self.now().0);
-        // Also if the entry is not ahead: the bound keeps cluster time running when the wall clock steps back.
+        // Raise the bound even if the entry is not ahead: it keeps cluster time running if the wall clock steps back.
         if self.lead_ms.fetch_max(lead_ms, Ordering::Relaxed) < lead_ms && ahead_ms > AHEAD_MS {
             warn!(
                 target: "cfgserver::clock", ahead_ms,

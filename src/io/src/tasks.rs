@@ -92,7 +92,7 @@ use crate::testing::host::on_current_host as placed;
 /// Spawns a task of a simulated machine's kernel: it keeps running while the process of that machine is stopped.
 #[cfg(feature = "sim")]
 pub(crate) fn spawn_in_kernel(task: impl Future<Output = ()> + Send + 'static) {
-    // There is no runtime any more while the machine is being shut down.
+    // The runtime is already gone while the simulated machine shuts down.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         runtime.spawn(task);
     }

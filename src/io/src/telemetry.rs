@@ -80,7 +80,7 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), LogError> {
         .with_env_filter(filter)
         .with_writer(io::stderr)
         .with_ansi(io::stderr().is_terminal());
-    // A reload only fails after the subscriber is gone: then nothing is logged any more.
+    // Reload errors are ignored: a reload fails only once the subscriber is gone and nothing is logged anyway.
     let started = match format {
         LogFormat::Text => {
             let lines = lines.with_filter_reloading();

@@ -183,7 +183,7 @@ impl TlsClient {
         let (config, name) = if self.name.is_empty() {
             let host = host_port.rsplit_once(':').map_or(host_port, |(host, _)| host);
             let host = host.trim_start_matches('[').trim_end_matches(']');
-            // The name is not verified, but a session needs one.
+            // The server name is not verified, but rustls requires a valid one.
             let name = ServerName::try_from(host).or_else(|_| ServerName::try_from("0.0.0.0"));
             (&clients.of_any_name, name)
         } else {

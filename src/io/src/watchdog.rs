@@ -180,7 +180,7 @@ fn wait_for_stuck_loops() -> Vec<&'static str> {
     let pause_ms = keep_alive_ms.map_or(CHECK_INTERVAL_MS, |ms| ms.min(CHECK_INTERVAL_MS));
     let (mut loops, mut threads) = (Vec::new(), ThreadSamples::default());
     loop {
-        // Counted as planned, however long it takes: a pause of the whole machine is one interval.
+        // Count the planned sleep, not the elapsed time, so that a pause of the machine does not look like a hang.
         thread::sleep(Duration::from_millis(pause_ms));
         loops.append(&mut lock(&NEW_LOOPS));
         loops.retain(|watched| watched.beats.strong_count() > 0);
@@ -199,7 +199,7 @@ fn wait_for_stuck_loops() -> Vec<&'static str> {
             is_over |= watched.is_stuck_after(interval);
         }
         if is_over {
-            // The other party of a deadlock may have beaten once more.
+            // Also name loops stuck for half the limit: the other loop in a deadlock may have stopped a little later.
             let stuck = loops.iter().filter(|watched| watched.stuck_ms >= LIMIT_MS / 2);
             let mut stuck: Vec<_> = stuck.map(|watched| watched.name).collect();
             stuck.dedup();
@@ -218,7 +218,7 @@ fn exit(stuck: &[&str], code: u8) {
         _ = done.send(());
     });
     _ = logged.recv_timeout(LOG_TIMEOUT);
-    // Runs no exit handlers: RocksDB's would wait for its threads, and free what others still use.
+    // Skip exit handlers: RocksDB's would wait for its threads, and free memory that other threads still use.
     signal_hook::low_level::exit(code.into());
 }
 

@@ -65,7 +65,8 @@ pub async fn resolve(host: String, limit: Duration) -> io::Result<Vec<IpAddr>> {
     let looking = async {
         let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
         let lookup = tokio::task::spawn_blocking(move || {
-            // Held until the resolver is done, also when the caller has given up.
+            // Hold the permit until the resolver returns: the lookup still occupies a thread after the caller
+            // times out.
             let _permit = permit;
             let found = (host.as_str(), ANY_PORT).to_socket_addrs()?;
             Ok(found.map(|address| address.ip()).collect())

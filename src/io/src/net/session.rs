@@ -67,8 +67,8 @@ impl Session {
         loop {
             match state.connection.reader().read(chunk) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // Redis and many others close a connection without saying so by TLS. Each reply of RESP has a length: a
-                // missing part is noticed anyway.
+                // Redis and many other peers close without a TLS `close_notify`. Treating that as EOF is safe: RESP
+                // is self-delimiting, so the parser detects a truncated message.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
@@ -122,7 +122,7 @@ impl Session {
         if !state.connection.reader().fill_buf().is_err_and(|error| nothing(&error)) {
             return Poll::Ready(Ok(()));
         }
-        // Reading finds out why nothing can be sent.
+        // Ignore a send error: the next read reports why the connection failed.
         _ = state.poll_send(socket, context);
         socket::poll_readable(socket, context)
     }
@@ -149,7 +149,7 @@ impl State {
     /// Decrypts received records and sends any TLS-level response, such as handshake messages.
     fn process(&mut self, socket: &TcpStream) -> io::Result<()> {
         let processed = self.connection.process_new_packets();
-        // An alert tells the other side what was wrong.
+        // Send before returning an error, so that the peer gets the TLS alert that explains it.
         let sent = self.send(socket);
         processed.map_err(TlsError::from)?;
         sent.map(|_| ())

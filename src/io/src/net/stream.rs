@@ -79,13 +79,13 @@ pub async fn connect(host_port: &str, limit: Duration) -> io::Result<Stream> {
 /// Like [`connect`], but uses TLS if `tls` is given. The timeout includes the handshake.
 pub async fn connect_with_tls(tls: Option<&TlsClient>, host_port: &str, limit: Duration) -> io::Result<Stream> {
     if host_port.parse().is_ok_and(Address::is_placeholder) {
-        // Another instance has taken the address of the member, so its process is gone, as behind a closed port.
+        // A placeholder address has no process behind it, so fail as a closed port would.
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
     let Some(tls) = tls else {
         return connect(host_port, limit).await;
     };
-    // Before the socket: a missing file is found without a connection.
+    // Create the TLS session first, so that a missing CA file is reported without opening a connection.
     let session = Box::new(Session::new(tls.session(host_port)?));
     let connecting = async {
         let socket = socket::connect(host_port, limit).await?;

@@ -104,7 +104,7 @@ async fn connect_to(peer: SocketAddr) -> io::Result<TcpStream> {
         network_faults::open((peer.ip(), own)).await;
     }
     if network_faults::refuses(peer.ip()) {
-        // The refusal needs time to arrive, too.
+        // A refused connection also takes a network round trip.
         tokio::time::sleep(Duration::from_millis(1)).await;
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
@@ -196,7 +196,7 @@ impl TcpStream {
 impl Drop for TcpStream {
     /// Closes the connection after any bytes delayed by a partition.
     fn drop(&mut self) {
-        // `None` while the whole simulation is being dropped: there is no network any more.
+        // `sim_elapsed` is `None` while the whole simulation is being dropped, when the network is already gone.
         if turmoil::sim_elapsed().is_none() {
             return;
         }

@@ -85,7 +85,7 @@ fn of_alert(alert: AlertDescription) -> TlsError {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
             (Refused, "the other side asks for a certificate, and there is none")
         }
-        // What servers send by TLS 1.2 when there is no certificate.
+        // TLS 1.2 servers send this alert when the client presents no certificate.
         AlertDescription::HandshakeFailure => (
             Refused,
             "the other side ended the handshake: it asks for a certificate, or for another cipher",

@@ -101,7 +101,7 @@ impl TlsFile {
         })? {
             sections.push(section);
         }
-        // A file in another form has none, and is named by its first byte.
+        // Keep the raw bytes of a file without PEM sections: `not_pem` recognizes DER by its first byte.
         let content = if sections.is_empty() {
             content
         } else {
@@ -118,7 +118,7 @@ const DASHES: &str = "-----";
 /// pasting into YAML, JSON or an environment variable.
 fn in_lines(content: &[u8]) -> String {
     let decoded = text::decode(content);
-    // No backslash is in PEM: this is a line end that was quoted.
+    // PEM contains no backslashes, so a literal `\r` or `\n` is an escaped line break.
     let text = String::from_utf8_lossy(&decoded)
         .replace("\\r", "\n")
         .replace("\\n", "\n");

@@ -55,7 +55,7 @@ impl TlsConfigs {
         let expiry = CertificateExpiry {
             server: server.as_ref().and_then(|key| expires(key.cert.first()?)),
             client: client.as_ref().and_then(|key| expires(key.cert.first()?)),
-            // While a CA is exchanged the file has the old one as well: the last one counts.
+            // During a CA rotation the file also contains the old CA, so use the latest expiry.
             ca: cas.iter().filter_map(expires).max(),
         };
         let roots = ca.as_ref().map(|place| roots(place, cas)).transpose()?;

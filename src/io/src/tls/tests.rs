@@ -211,7 +211,7 @@ async fn a_listener_can_leave_the_check_of_certificates_to_each_request() {
     for auth_clients in [AuthClients::No, AuthClients::Optional] {
         assert_eq!(unmet(auth_clients, &without).await.unwrap(), None, "none is needed");
     }
-    // Clear text, where TLS is a must.
+    // A plaintext client connects to a listener that requires TLS.
     let plain = async |change: fn(Listener) -> Listener| {
         let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = change(listener.with_tls(&server(AuthClients::No), TlsPolicy::Required));

@@ -25,7 +25,7 @@ impl ServerCertVerifier for AnyNameVerifier {
             .0
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
-            // The name is compared last: everything else is right.
+            // rustls checks the name last, so a name mismatch means that all other checks passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),

@@ -41,7 +41,7 @@ impl<T> Sender<T> {
     }
 
     fn inner(&self) -> &watch::Sender<T> {
-        // `None` only while `drop` runs.
+        // `inner` is `None` only while `drop` runs.
         self.inner.as_ref().unwrap_or_else(|| unreachable!())
     }
 

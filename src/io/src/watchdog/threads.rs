@@ -27,9 +27,10 @@ impl ThreadSample {
     /// Returns how much of the interval since `before` the kernel did not keep this thread waiting.
     fn usable_ms(self, before: Option<Self>, interval_ms: DurationMs) -> DurationMs {
         match (before, self.state) {
-            // In disk I/O, swapped out, or stopped by a debugger.
+            // The thread is waiting for disk I/O, swapped out, or stopped by a signal or debugger.
             (_, 'D' | 'T' | 't') => 0,
-            // Runnable throughout: an endless loop gets the CPU, a starved thread does not.
+            // Count only CPU time for a thread that stays runnable: an endless loop gets the CPU, a starved
+            // thread does not.
             (Some(before), 'R') if before.state == 'R' => self.cpu_ms.saturating_sub(before.cpu_ms).min(interval_ms),
             _ => interval_ms,
         }

@@ -115,7 +115,7 @@ impl Socket {
         if inner.found_dead(self.way_back(), context) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        // `try_read` polls with a waker that does nothing: it must not replace the waiting task.
+        // `try_read` polls with a no-op waker, which must not replace the waker of a waiting task.
         if !context.waker().will_wake(Waker::noop()) {
             inner.reader = Some(context.waker().clone());
         }
@@ -223,7 +223,7 @@ impl Inner {
     }
 
     fn end(&mut self) {
-        // Outside of a simulation there is no network any more.
+        // The simulated network no longer exists once the simulation has ended.
         if let Some(stream) = self.stream.as_mut().filter(|_| turmoil::in_simulation()) {
             let mut context = Context::from_waker(Waker::noop());
             // An error means that the connection is closed already.
@@ -288,7 +288,7 @@ pub(super) fn end_all(machine: IpAddr) {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // The list is gone while the thread ends.
+        // The thread-local list may already be destroyed while the thread exits.
         _ = OPEN.try_with(|open| open.borrow_mut().sockets.remove(&self.number));
     }
 }
