@@ -29,7 +29,7 @@ impl Operator {
         if !self.reason.is_empty() {
             words.extend(["REASON", &self.reason]);
         }
-        // After a broken connection the change itself fails.
+        // Ignore the result: if the connection is broken, the change that follows reports the error.
         _ = link.call(&[request(&words)], limit).await;
     }
 }

@@ -62,7 +62,7 @@ impl PendingFile {
             identity: (0, 0),
             installed: false,
         };
-        // A killed process can leave a pending file behind. Removed and created anew, in case it is a link to another file.
+        // Remove a pending file left by a killed process. Overwriting it is unsafe: it may be a link to another file.
         match fs::remove_file(&pending.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -122,7 +122,7 @@ impl Drop for PendingFile {
 fn copy_permissions(new: &File, old: &Metadata) -> io::Result<()> {
     let own = new.metadata()?;
     if (own.uid(), own.gid()) != (old.uid(), old.gid()) {
-        // Only root can change the user, but a member of the group can change the group.
+        // Only root can change a file's owner. Fall back to changing the group, which a member of that group may do.
         let _ = fchown(new, Some(old.uid()), Some(old.gid())).or_else(|_| fchown(new, None, Some(old.gid())));
         let own = new.metadata()?;
         let kept = (own.uid() == old.uid(), own.gid() == old.gid());
