@@ -52,7 +52,8 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
         Ok(()) => Ok(outcome),
         Err(reason) => Err(Rejection::Broken(reason.into())),
     });
-    // Last: whoever fetches the document after its event finds the switches that are behind it.
+    // Publish pool events last, so that a client that fetches the topology on such an event has already received the
+    // switches that caused it.
     let pools = touched.pools.iter().filter_map(|name| state.pool(name.as_str()));
     events.extend(pools.flat_map(|pool| pool_events(&before, pool)));
     if changed && result.is_ok() {
@@ -217,7 +218,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             protected,
         } => {
             nodes::bootstrap(change, cluster, *level);
-            // Creates no revision, because older nodes would not.
+            // Do not create a revision: older nodes would not, and revisions must match on all nodes.
             change.state.header_mut().protected |= protected;
         }
         Command::Raise { level } => nodes::raise_level(change, *level),

@@ -425,7 +425,7 @@ impl Command {
     /// Returns the feature level that the cluster needs to accept this command.
     pub fn level(&self) -> u32 {
         match self {
-            // Proposed only when every node understands it.
+            // `Raise` needs no level of its own: the leader proposes it only when every node supports it.
             Self::Raise { .. } => 1,
             Self::SetUser { .. }
             | Self::DeleteUsers { .. }

@@ -26,7 +26,7 @@ pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
     if wanted == 0 && group.durability.is_none() {
         return;
     }
-    // No leader reconfigures an observed group, so what is left to clean up stays.
+    // Drop the record: the leader never reconfigures an observed group, so it cannot reset leftover settings.
     if group.config.mode == GroupMode::Observe && !holds_minimum(group) {
         group.durability = None;
         return;
@@ -86,7 +86,7 @@ pub(super) fn readdress(group: &mut Group, moved: impl Fn(Address) -> Option<Add
     record.configured = BTreeSet::from_iter(record.configured.iter().filter_map(|address| moved(*address)));
     for (address, process) in std::mem::take(&mut record.confirmers) {
         let entry = record.confirmers.entry(moved(address).unwrap_or(address));
-        // One process cannot answer for two instances.
+        // If two entries merge with different run ids, forget the run id: one process cannot vouch for both.
         entry
             .and_modify(|known| _ = known.take_if(|known| Some(&*known) != process.as_ref()))
             .or_insert(process);

@@ -98,7 +98,7 @@ pub(super) fn open(
     if !may_open {
         return Err(Rejection::Invalid);
     }
-    // A primary that others made a replica may be reinstated, but there is no switchover to the present primary.
+    // A primary that was demoted from outside may be reinstated, but a switchover cannot target the current primary.
     let may_reinstate = match opening.kind {
         FailoverKind::Automatic => true,
         FailoverKind::Operator => change.level() >= EVIDENCE_LEVEL,
@@ -168,7 +168,7 @@ pub(super) fn complete(
     if let Some(twin) = &failover.twin
         && !splits::is_still_desired(change.state, &group, failover.candidate, twin)
     {
-        // An operator has called the split off meanwhile.
+        // An operator has cancelled the split since the failover was opened.
         return undo(
             (group, failover),
             change,
@@ -178,11 +178,11 @@ pub(super) fn complete(
     change.emit(group.id, EventKind::Promoted(replica_of(&group, failover.candidate)));
     change.emit(group.id, EventKind::ReconfReplicas(primary_of(&group)));
     let automatic = !failover.kind.is_planned();
-    // In a coordinated failover it follows already.
+    // After a coordinated failover the old primary already replicates from the new one, so its data is not stale.
     if failover.kind != FailoverKind::Coordinated {
         primary_becomes_old(change, &mut group);
     }
-    // It had more than the primary that it replaces. Another replica that is still away may have more than both.
+    // The successor of an emptied primary keeps its stale mark: a replica that is still down may have newer data.
     let candidate = group.members.get(&failover.candidate);
     let old = candidate.and_then(|member| member.old);
     let old = old.filter(|_| failover.kind == FailoverKind::Emptied);
@@ -190,7 +190,7 @@ pub(super) fn complete(
     let from_host = group.hosts.get(&group.primary).cloned();
     switch(change, &mut group, (failover.candidate, from_host), automatic);
     leave_history(change, &mut group, proof, failover.kind);
-    // Redis's own FAILOVER attaches the old primary without an order.
+    // Redis's FAILOVER command makes the old primary a replica without an order, so it may already confirm writes.
     let attached = (failover.kind == FailoverKind::Coordinated).then_some(failover.old_primary);
     durability::restart(&mut group, attached);
     if failover.kind == FailoverKind::Coordinated {
@@ -243,7 +243,7 @@ fn leave_history(change: &ApplyContext<'_>, group: &mut Group, proof: &SwitchPro
         && let Some(switch) = group.switches.last_mut()
     {
         switch.fork.clone_from(&proof.fork);
-        // After a coordinated failover the former primary has nothing alone, whatever becomes of its process.
+        // Omit the old run id after a coordinated failover: no writes were lost, even if that process restarts.
         let former = group
             .members
             .get(&switch.from)
@@ -283,17 +283,17 @@ pub(super) fn switch(
     let excess = group.switches.len().saturating_sub(Group::SWITCHES_MAX);
     group.switches.drain(..excess);
     if from == to {
-        // Reinstated: the brake counts it, clients have nothing to learn.
+        // The primary was reinstated: the switch counts for *brake on flapping*, but clients need no event.
         return;
     }
     group.wish = None;
     if change.level() < HALVES_LEVEL {
-        // Nodes of earlier versions forget them, although an order to one may still take effect.
+        // Match older nodes, which forget aborted candidates here although a late order may still promote one.
         group.given_up.clear();
     }
     group.given_up.remove(&to);
     if Regions::of(change.state).is_none_or(|regions| regions.of_ip(from.ip) != regions.of_ip(group.primary.ip)) {
-        // A keeper stands beside the primary.
+        // The keeper must be in the primary's region.
         group.keeper = None;
     }
     planned::primary_moved(change, group.id, from, to, automatic);
@@ -307,14 +307,14 @@ pub(super) fn switch(
     );
     let twin = group.failover.as_ref().and_then(|open| open.twin.as_ref());
     let leaves = |split: &Split| twin.is_some_and(|twin| split.instances.contains(&twin.address));
-    // A part that leaves now takes its instances along, and the former primary serves neither.
+    // Announce neither the instances that leave with a split nor the former primary, which then serves neither half.
     let parting = change.state.splits().find(|(_, _, split)| leaves(split));
     let parting: Vec<Address> = parting.map_or_else(Vec::new, |(_, _, split)| split.instances.clone());
     let stays = |address: &Address| twin.is_none() || *address != from && !parting.contains(address);
     for (address, _) in group.replicas().filter(|(address, _)| stays(address)) {
         change.emit(group.id, EventKind::Replica(replica_of(group, *address)));
     }
-    // Clients may know the group by the name of a part that has yet to leave it.
+    // Publish the switch under the new names of pending splits too: clients may already use them for this group.
     let is_still_part = |split: &Split| split.is_pending() && split.from == group.name && !leaves(split);
     let parts = change.state.splits().filter(|(_, _, split)| is_still_part(split));
     for name in parts.map(|(_, name, _)| name.clone()).collect::<Vec<_>>() {
@@ -331,7 +331,7 @@ pub(super) fn abort(
         return Err(Rejection::NoSuchFailover);
     }
     group.failover = None;
-    // Regions may be declared before the candidate answers again.
+    // Record the candidate even without regions: they may be declared before it is reachable again.
     if Regions::of(change.state).is_some() || change.level() >= super::EVIDENCE_LEVEL {
         group.given_up.insert(failover.candidate, change.now());
         if matches!(failover.stage, FailoverStage::Undo { .. }) && change.level() >= HALVES_LEVEL {

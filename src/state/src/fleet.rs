@@ -189,7 +189,7 @@ impl AppliedFile {
 }
 
 pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &FleetChange) -> Result<(), Rejection> {
-    // Taken apart: a new part does not compile until it is applied.
+    // Destructure exhaustively, so that a new field does not compile until it is applied.
     let FleetChange {
         groups,
         pools,
@@ -292,7 +292,7 @@ fn put_pool(change: &mut ApplyContext<'_>, name: &PoolName, wanted: &PoolChange)
     if !config.servers.iter().all(|server| exists(&server.group)) {
         return Err(Rejection::NoSuchGroup);
     }
-    // The keys of another pool would go along with those of its group, and be deleted.
+    // Reject groups that another pool is splitting: the split's cleanup would delete this pool's keys.
     for server in &config.servers {
         let mut splits = change.state.splits();
         let parted = splits.find(|(pool, _, split)| pool.name != *name && split.kin.contains(&server.group));
@@ -303,7 +303,7 @@ fn put_pool(change: &mut ApplyContext<'_>, name: &PoolName, wanted: &PoolChange)
     let (config, revision) = (config.clone(), change.revision);
     change.put_pool(match present {
         Some(pool) => {
-            // After a restore, the version shows that a file was applied.
+            // After a restore, always create a new version: it marks the pool as updated since the backup.
             let limited = pool.with_same_document(&config);
             let limited = limited.filter(|_| !change.state.is_from_backup(&pool));
             limited.unwrap_or_else(|| pool.with_config(config, revision))

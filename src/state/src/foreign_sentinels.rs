@@ -94,7 +94,7 @@ impl ForeignSentinels {
         let known = self.0.entry(hello.group).or_default();
         let since = forgotten_before(runtime_settings, now);
         known.retain(|_, one| one.heard_at >= since);
-        // Connections are named by the beginning of an id, and do not tell where their Sentinel listens.
+        // A Sentinel found by its connection name has only a prefix of its id, and no port.
         let same = |id: &&String| id.starts_with(&hello.id) || hello.id.starts_with(id.as_str());
         let before = known.keys().find(same).cloned();
         let is_new = before.is_none();

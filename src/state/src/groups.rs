@@ -248,7 +248,7 @@ pub(super) fn configure(
     for setting in [Setting::Quorum(wanted.quorum)].iter().chain(settings) {
         let before = config.clone();
         settings::apply(&mut config, setting).ok_or(Rejection::Invalid)?;
-        // The same value may be inherited, and an own one may be inherited from now on.
+        // An equal value is still a change if the setting switches between inherited and the group's own.
         let takes_back = matches!(setting, Setting::Inherit(_));
         if config != before || group.own.has(settings::row(setting).name) == takes_back {
             differing.push(setting.clone());
@@ -272,7 +272,7 @@ pub(super) fn remove(change: &mut ApplyContext<'_>, name: &GroupName) -> Result<
     let group = change.state.group(id);
     let failover = group.and_then(|group| group.failover.as_ref());
     if failover.is_some_and(|open| open.kind == FailoverKind::Coordinated && open.is_undecided()) {
-        // The primary may hold writes back, or have stepped down: without the group no node would undo that.
+        // The primary may have paused writes or stepped down, and no node would undo that once the group is gone.
         return Err(Rejection::InProgress);
     }
     group.map(Arc::as_ref).map_or(Ok(()), durability::check_removal)?;
@@ -394,11 +394,11 @@ pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &B
             continue;
         }
         let known = before.get(address);
-        // A leader of an earlier version knows of no priorities: what is on record stays.
+        // An older leader sends no priority: keep the recorded one.
         let priority = info.priority.or(known.and_then(|known| known.priority));
         let learnt = Member {
             priority,
-            // The leader may have planned this before an operator decided otherwise.
+            // Keep the recorded read override: an operator may have changed it since the leader proposed this.
             reads: known.and_then(|known| known.reads.clone()),
             old: info.old.filter(|_| change.level() >= STALE_DATA_LEVEL),
             ephemeral: info.ephemeral && change.level() >= EVIDENCE_LEVEL,

@@ -100,12 +100,13 @@ fn present(group: &Group) -> Option<&Lineage> {
 pub(super) fn track_history(change: &mut ApplyContext<'_>, group: &Group) {
     let Some(next) = present(group) else { return };
     let known = change.state.group(group.id).and_then(|before| before.primary_member());
-    // A primary without replicas draws a new id after an hour.
+    // Compare run ids too: Redis gives a primary without replicas a new replication id after an hour.
     let run_id = |member: &Member| member.run_id.clone();
     let same_process = known.and_then(run_id) == group.primary_member().and_then(run_id);
     let before = known.and_then(|member| Some(member.lineage.as_ref()?.replid.clone()));
     let is_own = |id: &Arc<str>| next.replid == *id || next.replid2.as_ref() == Some(id);
-    // The process has copied the former primary since: somebody gave the half back what it had.
+    // A process that returns to the history from before the last switch has resynced from the former primary, which
+    // restores the half's data.
     let shared = group.switches.last().and_then(|switch| switch.fork.as_ref());
     let is_whole = before.as_ref() != Some(&next.replid) && shared.is_some_and(|fork| is_own(&fork.replid));
     let descends =
@@ -139,7 +140,7 @@ pub(super) fn take_back(
     change.put(group.clone());
     forget(change, &group);
     let opening = failover::FailoverOpening {
-        // The operator accepts the data of the cutover.
+        // The operator accepts the data as of the cutover, so later confirmed writes need no proof.
         check: if group.manages_minimum() {
             DurabilityCheck::Waived
         } else {
@@ -179,7 +180,7 @@ fn set(change: &mut ApplyContext<'_>, group: &Group, next: &Arc<str>, is_meant: 
 fn edit(change: &mut ApplyContext<'_>, group: &Group, one: impl Fn(&mut Split)) {
     let is_known = |split: &Split| split.histories.contains_key(&group.name);
     let pools = change.state.splits().filter(|(_, _, split)| is_known(split));
-    // A group has keys of one pool while it is split.
+    // The first pool is the only one: a group belongs to a single pool while it is being split.
     let Some(before) = pools.map(|(pool, ..)| pool.clone()).next() else {
         return;
     };

@@ -138,7 +138,7 @@ impl History {
             value.kind == ObjectKind::Keeper || value.kind == ObjectKind::RedisCluster && record.by.is_none()
         };
         match &record.what {
-            // A faulty link can change them again and again.
+            // Only operators' changes go here: a flapping link would otherwise evict them with automatic ones.
             HistoryEvent::Changed(changed) if !changed.values.iter().all(is_seen) => &mut self.changes,
             _ => &mut self.switches,
         }
@@ -161,7 +161,7 @@ impl History {
                 let Some((first, record)) = shelf.records.get_min() else {
                     break;
                 };
-                // The last record stays, however large it is.
+                // Never evict the newest record for its size alone.
                 if record.at >= oldest && !(is_full && shelf.records.len() > 1) {
                     break;
                 }
@@ -242,7 +242,8 @@ impl History {
 /// Returns the records outside the longest non-decreasing subsequence of dates, allowing for normal
 /// clock skew.
 fn misfits(records: &[(Revision, Timestamp)]) -> Vec<Revision> {
-    // The places of the records with which series end, the shortest series first; and for each record the one before it.
+    // `ends[n]` is the index of the record that ends the best subsequence of length n + 1, and `before[i]` is the
+    // predecessor of record i.
     let (mut ends, mut before) = (Vec::<usize>::new(), vec![None; records.len()]);
     for (place, (_, date)) in records.iter().enumerate() {
         let length = ends.partition_point(|end| records[*end].1 <= *date);
@@ -260,7 +261,7 @@ fn misfits(records: &[(Revision, Timestamp)]) -> Vec<Revision> {
             (next, after) = (before[place], Some(*date));
             continue;
         }
-        // Clocks of two nodes differ a little.
+        // Tolerate the normal clock skew between nodes.
         let is_late = after.is_some_and(|after: Timestamp| date.0 > after.0.saturating_add(CLOCK_SKEW_MS_MAX));
         let is_early = next.is_some_and(|last| date.0.saturating_add(CLOCK_SKEW_MS_MAX) < records[last].1.0);
         found.extend((is_late || is_early).then_some(*revision));

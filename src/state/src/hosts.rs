@@ -100,7 +100,7 @@ pub(super) fn readdress(
     if taken || from == to || from.port != to.port {
         return Err(Rejection::Invalid);
     }
-    // A member that was discovered at that address meanwhile is the same instance: the newer record counts.
+    // A member already discovered at the new address is the same instance: keep its newer record.
     let priority = member.priority;
     let mut newer = group.members.remove(&to).unwrap_or(member);
     newer.priority = newer.priority.or(priority);

@@ -10,7 +10,7 @@ use crate::{DirtyRecords, State};
 
 /// Checks the records that an entry changed; the error names the broken rule.
 pub fn check(state: &State, touched: &DirtyRecords) -> Result<(), String> {
-    // Taken apart: a new kind of record does not compile until it has its rules here.
+    // Destructure exhaustively, so that a new kind of record does not compile until its invariants are checked.
     let DirtyRecords {
         groups,
         users,
@@ -59,10 +59,10 @@ pub fn check(state: &State, touched: &DirtyRecords) -> Result<(), String> {
         return Err("a roll-out began after the last revision".to_owned());
     }
     if groups.iter().any(|id| state.group(*id).is_none()) {
-        // A group that is gone does not say which pools used it.
+        // Check all pools: the state no longer shows which of them used a removed group.
         return check_pools(state);
     }
-    // A pool that only has a new version is not looked through: a host may die with a thousand primaries.
+    // For speed, skip pools whose configuration is unchanged: one dead host can fail over a thousand primaries.
     let pools = pools.iter().filter_map(|name| state.pool(name.as_str()));
     let mut configured = pools.filter(|pool| pool.changed == pool.version);
     configured.try_for_each(|pool| check_pool(state, pool))
@@ -125,7 +125,7 @@ fn check_pool(state: &State, pool: &Pool) -> Result<(), String> {
 
 /// Checks that the group's pools got a new version when its primary last changed address.
 fn check_versions(state: &State, group: &Group) -> Result<(), String> {
-    // A primary that was reinstated has the address that it had.
+    // Skip reinstatements: the primary kept its address, so its pools needed no new version.
     let mut switches = group.switches.iter().rev();
     let moved = switches.find(|switch| switch.from != switch.to);
     let moved = moved.map_or(0, |switch| switch.revision);

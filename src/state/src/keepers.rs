@@ -75,7 +75,7 @@ impl DivergedPrimary {
 
 /// Returns a group's last switch, unless its lost writes have been counted.
 fn uncounted(group: &Group) -> Option<&Switch> {
-    // A coordinated one, which has no process, loses nothing.
+    // A coordinated failover records no `from_run_id`, because it loses no writes.
     let switch = group.switches.last().filter(|switch| switch.from_run_id.is_some())?;
     let lost = group.lost.as_ref().filter(|lost| lost.switch == Some(switch.revision));
     let is_counted = lost.is_some_and(|lost| matches!(lost.loss, WriteLoss::Counted(_)));
@@ -134,11 +134,11 @@ impl KeeperAssignment {
                 is_at_home(address) && member.has_current_data() && member.quarantine.is_none()
             });
             let mut sources: Vec<Address> = good.map(|(address, _)| *address).collect();
-            // The other region would wait for a replica that hangs.
+            // Joined pools prefer the primary: a hung replica would delay the writes for the other region.
             if is_joined(group) && !sources.is_empty() {
                 sources.insert(0, group.primary);
             }
-            // The primary would count a keeper as a replica: it comes last, or not at all if that would confirm writes.
+            // The primary counts a keeper as a replica, so list it last, or not at all with `confirming-replicas`.
             sources.extend((!group.manages_minimum()).then_some(group.primary));
             let kept = KeeperGroupConfig {
                 sources,
@@ -344,7 +344,7 @@ impl KeeperRegistry {
             return kept.map(|group| (group.id, None)).collect_map();
         };
         let reporting: Vec<&KeeperReport> = self.live_keepers(now).collect();
-        // Without keepers, the groups of a large fleet are not looked at.
+        // If no keeper reports, skip the groups that have none: a large fleet is expensive to check.
         let may_change = |group: &&Arc<Group>| !reporting.is_empty() || group.keeper.is_some();
         let groups = state.groups().filter(|group| group.failover.is_none());
         for group in groups.filter(may_change) {
@@ -355,7 +355,7 @@ impl KeeperRegistry {
                 receives && speaks && regions.of_ip(keeper.address.ip) == home
             };
             let mut fit: Vec<&KeeperReport> = reporting.iter().copied().filter(|keeper| can(keeper)).collect();
-            // After a cut, one without a disk has too little.
+            // Prefer keepers with a working disk: memory alone holds too little backlog for a partition.
             if fit.iter().any(|keeper| keeper.disk_fault.is_none()) {
                 fit.retain(|keeper| keeper.disk_fault.is_none());
             }
@@ -363,7 +363,7 @@ impl KeeperRegistry {
             let wanted = match group.keeper {
                 _ if !may_have_keeper(group, regions) || self.counted.contains(&group.name) => None,
                 Some(present) if fit.contains(&present) => Some(present),
-                // Spread over all of them.
+                // Rank by keeper and group name, to spread the groups over all eligible keepers.
                 _ => fit
                     .into_iter()
                     .min_by_key(|keeper| KeeperAssignment::rank(*keeper, &group.name)),
@@ -439,7 +439,7 @@ impl KeeperRegistry {
                 Some((group.id, lost))
             })
             .collect();
-        // All keepers of a region have the same groups: the one that has come furthest knows most.
+        // All keepers of a region report the same groups: keep the highest count, which is the most complete.
         let writes = |lost: &LostWrites| match lost.loss {
             WriteLoss::Counted(count) => count.writes,
             WriteLoss::Unknown { .. } => 0,

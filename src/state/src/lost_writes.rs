@@ -10,7 +10,7 @@ use crate::apply::{ApplyContext, replica_of};
 pub(super) fn lose(change: &mut ApplyContext<'_>, id: GroupId, lost: &LostWrites) -> Result<(), Rejection> {
     let group = change.state.group(id).ok_or(Rejection::NoSuchGroup)?;
     if group.lost.as_ref().is_some_and(|known| known.covers(lost)) {
-        // The order to follow is repeated until it succeeds, and reads the same each time.
+        // Ignore duplicates: each retry of the order to replicate reads and reports the same lost writes.
         return Ok(());
     }
     let mut group = group.as_ref().clone();

@@ -109,7 +109,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, id: GroupId, wanted: &Members
             let joining = JoiningInstance {
                 run_id: run_id.clone(),
                 may_discard: false,
-                // Nodes of earlier versions forget it.
+                // Match older nodes, which clear this flag on a restart.
                 copies: known.copies && change.level() >= SPLITS_LEVEL,
             };
             membership.joining.insert(*address, joining);
@@ -134,7 +134,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, id: GroupId, wanted: &Members
             membership.leaving.remove(address);
             let host = group.hosts.get(address).filter(|_| change.level() >= NAMES_LEVEL);
             membership.hosts.extend(host.map(|host| (*address, host.clone())));
-            // Its former primary may go on listing it at another address.
+            // Record the instance's other addresses too: its former primary may still list it under one of them.
             let others = group.other_addresses.iter().filter(|(_, its)| *its == address);
             let all = others.map(|(other, _)| *other).chain([*address]);
             membership.left.extend(all.map(|address| (address, left.clone())));
@@ -149,9 +149,9 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, id: GroupId, wanted: &Members
         }
         MembersChange::TakeBack { address, member } => return halves::take_back(change, &group, *address, member),
         MembersChange::Resume => {
-            // Who has a copy tried again accepts no loss by that.
+            // Resuming a paused resync only retries it: the operator does not thereby accept a half's data loss.
             let was_held = membership.held.take().is_some();
-            // While the former primary waits with that data, giving it up has a command of its own.
+            // While the former primary still has the half's data, discarding that data takes a separate command.
             if !was_held && change.state.former_primary(&group).is_none() {
                 halves::accept(change, &group);
             }
@@ -276,7 +276,7 @@ fn leave(
         is_there && member.has_current_data() && member.quarantine.is_none()
     };
     let has_copy = group.replicas().any(is_copy);
-    // A group that is to have a single instance has it as its primary.
+    // A group that shrinks to a single instance needs no healthy replica: only the primary remains.
     let is_single = group.members.keys().filter(|address| stays(address)).count() == 1;
     if !has_copy && !is_single {
         return Err(Rejection::Moved);

@@ -103,11 +103,11 @@ pub(super) fn bootstrap(change: &mut ApplyContext<'_>, cluster: &ClusterId, leve
     if change.state.header().cluster.is_none() {
         let header = change.state.header_mut();
         header.cluster = Some(cluster.clone());
-        // A client may have sent a command of a higher level before.
+        // Never lower the level: a client's command may have raised it before the bootstrap entry.
         header.level = header.level.max(1);
         header.founded = level;
         change.mark_changed();
-        // Their documents name the cluster.
+        // Give every pool a new version, because its topology document contains the cluster id.
         let pools: Vec<_> = change.state.pools().cloned().collect();
         for pool in pools {
             change.replace_pool(pool.with_version(change.revision));

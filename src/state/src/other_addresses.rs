@@ -28,7 +28,7 @@ pub(super) fn merge_addresses(
     let moves = others.contains(&group.primary);
     let mut records: Vec<Member> = others.iter().filter_map(|other| group.members.remove(other)).collect();
     records.extend(group.members.remove(&address));
-    // The record of a process that never answered at its address says nothing.
+    // Prefer a record with a run id: without one, the instance never answered at that address.
     let best = records
         .into_iter()
         .max_by_key(|member| (member.run_id.is_some(), member.synced));

@@ -105,7 +105,7 @@ pub struct DirtyRecords {
 impl DirtyRecords {
     /// Adds the records changed by a later entry.
     pub fn merge(&mut self, later: Self) {
-        // Taken apart: a new kind of record does not compile until it is merged.
+        // Destructure exhaustively, so that a new kind of record does not compile until it is merged.
         let Self {
             groups,
             users,

@@ -185,7 +185,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
                 return Ok(());
             }
             drain.stage = DrainStage::Returning;
-            // Those that never moved are there, unless they are about to move.
+            // A primary that never left the host need not return, unless an open failover is about to move it.
             let state = &change.state;
             let is_away = |id: &GroupId, taken: &DrainedPrimary| {
                 let group = state.group(*id);
@@ -197,7 +197,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
         PlannedWorkChange::KeepPrimaries { host, groups } => {
             let mut drain = drain(change, *host, None)?;
             if drain.is_active() {
-                // The host is drained anew: what was decided for its return is void.
+                // The host is being drained again, so this decision about its earlier return is obsolete.
                 return Err(Rejection::Moved);
             }
             drain.primaries.retain(|id, _| !groups.contains_key(id));
@@ -214,7 +214,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
             let now = change.now();
             let takeovers = &mut change.state.header_mut().takeovers;
             takeovers.retain(|_, known| known.until > now);
-            // A region that takes over is not lost itself.
+            // The region that takes over no longer counts as lost.
             takeovers.remove(&takeover.to);
             takeovers.insert(lost.clone(), takeover.clone());
             change.mark_changed();
@@ -252,7 +252,7 @@ fn wish(change: &mut ApplyContext<'_>, groups: &BTreeMap<GroupId, Option<Desired
     }
     let regions = Regions::of(change.state).filter(|_| !change.state.header().takeovers.is_empty());
     if let Some(regions) = regions {
-        // A region that gets primaries by plan is not lost any more.
+        // A region that is to receive primaries no longer counts as lost.
         let wanted = changed.iter().filter_map(|group| group.wish.as_ref());
         let wanted: BTreeSet<String> = wanted.map(|wish| regions.of_ip(wish.to.ip).to_owned()).collect();
         let takeovers = &mut change.state.header_mut().takeovers;
@@ -293,7 +293,7 @@ fn begin(change: &mut ApplyContext<'_>, new: &NewDrain) -> Result<(), Rejection>
     }
     for host in new.hosts.iter().copied() {
         let known = change.state.drain(host).filter(|drain| drain.is_active()).cloned();
-        // One that was on its way back begins anew, with what it has not got back yet.
+        // A host that is drained again during its return keeps its claim to the primaries that are still away.
         let before = change.state.drain(host).map(|drain| drain.primaries.clone());
         let mut primaries = before.unwrap_or_default();
         if known.is_none() {
@@ -328,9 +328,9 @@ pub(super) fn primary_moved(change: &mut ApplyContext<'_>, id: GroupId, from: Ad
         .iter()
         .find(|(_, in_force, taken)| !in_force && taken.address == to);
     let returned_at = returned.map(|(.., taken)| taken.at);
-    // A drain that was ended while this primary moved away.
+    // A drain may have ended while it was moving this primary away: that move is not an operator's choice.
     let ended = taken.iter().any(|(_, _, taken)| taken.address == from);
-    // What operators decide meanwhile stays.
+    // An operator's own switchover overrides the return to a drained host.
     let decided = !automatic && returned_at.is_none() && !ended && !change.state.is_drained(from.ip);
     for (host, _, taken) in taken {
         if !decided && returned_at.is_none_or(|at| taken.at < at) {

@@ -140,7 +140,7 @@ pub(super) fn apply(
         }
         RedisClusterChange::Nodes { nodes, .. } => cluster.nodes.clone_from(nodes),
         RedisClusterChange::Work { work, .. } => {
-            // A drain that began since the step was planned has counted on the primaries where they were.
+            // Reject a new move to a drained host: the drain may have begun after this step was planned.
             let begun = work.moving.as_ref().filter(|_| cluster.work.moving.is_none());
             let begun = begun.filter(|_| work.recovery.is_none());
             let to = begun.and_then(|moving| cluster.nodes.get(&moving.to));
@@ -177,7 +177,7 @@ pub(super) fn configure(
     if known.as_ref().map_or(0, |cluster| cluster.changed) != wanted.on {
         return Err(Rejection::Moved);
     }
-    // Work on slots that began since the plan was made would leave them open.
+    // Slot work may have begun since the plan was made: replacing or removing it would leave slots open.
     let is_busy = known.as_ref().is_some_and(|cluster| cluster.work.slots.is_some());
     if is_busy && (wanted.begins.is_some() || wanted.config.is_none()) {
         return Err(Rejection::Moved);

@@ -158,14 +158,14 @@ fn move_members(change: &mut ApplyContext<'_>, mut group: Group, places: &Addres
     }
     move_in_applied(change, group.id, places);
     match places.of(group.primary).filter(|to| *to != group.primary) {
-        // Clients get a switch like any other, so that their addresses stay one chain.
+        // Publish a normal switch, so that each `+switch-master` starts from the address that clients last saw.
         Some(to) => {
             let unproven = group.unproven;
             next_epoch(change, &mut group);
             switch(change, &mut group, (to, from_host), false);
             group.unproven = unproven;
             if group.failover.as_ref().is_some_and(Failover::is_undecided) {
-                // Its own switch needs a later epoch than this one.
+                // The open failover's own switch needs a later epoch than this address change.
                 next_epoch(change, &mut group);
             }
         }

@@ -38,7 +38,7 @@ const COUNT_MAX: u64 = 1 << 62;
 pub struct State {
     header: StateHeader,
     groups: OrdMap<GroupId, Arc<Group>>,
-    // One pointer: a connection sees at once whether any user has changed.
+    // A single `Arc` lets a connection detect a change to any user by comparing pointers.
     users: Arc<Users>,
     pools: OrdMap<PoolName, Arc<Pool>>,
     /// Each group's definition in the last applied fleet file.
@@ -58,7 +58,7 @@ pub struct State {
     // Indexes, derived from `groups`.
     names: OrdMap<GroupName, GroupId>,
     addresses: OrdMap<Address, GroupId>,
-    // Several groups may have seen the same process or data: *known identity* looks for that.
+    // An id maps to a set of groups: *known identity* looks for groups that saw the same process or data.
     run_ids: GroupsById,
     replids: GroupsById,
     moves: OrdSet<(Revision, GroupId)>,
@@ -287,7 +287,7 @@ impl State {
 
     /// Encodes the header and the records in `touched` for storage.
     pub fn records(&self, touched: &DirtyRecords) -> Vec<StateRecord> {
-        // Taken apart: a new kind of record does not compile until it is written.
+        // Destructure exhaustively, so that a new kind of record does not compile until it is written.
         let DirtyRecords {
             groups,
             users,
@@ -325,7 +325,7 @@ impl State {
 
     /// Returns the keys of all stored records.
     fn everything(&self) -> DirtyRecords {
-        // Taken apart: a new field does not compile until it is stored, or known as an index.
+        // Destructure exhaustively, so that a new field does not compile until it is stored or ignored as an index.
         let Self {
             header: _,
             groups,

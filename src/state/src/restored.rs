@@ -54,7 +54,7 @@ impl State {
         header.founded = LEVEL;
         header.nodes.clear();
         header.shared.announced.clear();
-        // The new data directory has another id: the former node of this number is refused all the same.
+        // Reusing the node id is safe: the former node is still refused, because its data directory has another id.
         header.removed.remove(&node);
         if header.planned_work != PlannedWorkMode::Off {
             header.planned_work = PlannedWorkMode::Paused;
@@ -98,7 +98,7 @@ impl State {
         self.forget_other_nodes(node);
         self.begin_generation(now);
         let after = match self.header().forgotten {
-            // Proxies may still run what the first restore had forgotten.
+            // Extend the earlier restore's range: proxies may still run pool versions that were lost then.
             Some(forgotten) if self.pools().any(|pool| self.is_from_backup(pool)) => forgotten.after,
             _ => known,
         };
@@ -114,14 +114,14 @@ impl State {
                 failover: None,
                 outage: None,
                 wish: None,
-                // The process that was seen last may have been replaced since.
+                // The primary in the restored state may have been replaced since, so it must be observed again.
                 unproven: group.primary_member().is_some_and(|member| member.run_id.is_some()),
                 version: revision,
                 ..group
             });
         }
         if let Some(file) = self.header_mut().fleet.as_mut().filter(|file| !file.splits.is_empty()) {
-            // No operator has cancelled those that are given up.
+            // Forget that these splits were started, or the next `apply` would treat them as cancelled by an operator.
             Arc::make_mut(file).splits.clear();
         }
         self.forget_copies_for_splits();
@@ -177,7 +177,7 @@ impl State {
             let (left, joining) = (membership.left.remove(&former), membership.joining.remove(&former));
             let (run_id, lineage, since) = match (left, joining) {
                 (Some(left), _) => (left.run_id, left.lineage, left.at),
-                // It has begun to copy its half, or is about to.
+                // The former primary is resyncing from its half, or is about to, so its replication ids are unknown.
                 (None, Some(joining)) => (Some(joining.run_id), None, membership.since),
                 (None, None) => continue,
             };
@@ -202,7 +202,7 @@ impl State {
         for host in self.drains().map(|(host, _)| *host).collect::<Vec<_>>() {
             self.take_drain(host);
         }
-        // An order to fill may have been carried out since.
+        // Drop requests for an initial sync: one may have been carried out since, and must not run again.
         for joined in Arc::make_mut(&mut self.header_mut().joins).pools.values_mut() {
             joined.fill = None;
         }
@@ -218,7 +218,8 @@ impl State {
         let memberships: Vec<_> = self.memberships().map(|(id, known)| (*id, known.clone())).collect();
         for (id, known) in memberships {
             self.take_membership(id);
-            // The next `apply` begins the move again. Else an instance that was to leave would count as attached by hand, and stay.
+            // Roll back the applied instances, so that the next `apply` restarts the move. Otherwise a leaving instance
+            // would count as attached by hand, and stay.
             if let Some(mut applied) = self.applied(id).cloned().filter(|_| !known.leaving.is_empty()) {
                 let instances = &mut Arc::make_mut(&mut applied).instances;
                 instances.retain(|address| !known.joining.contains_key(address) && !known.leaving.contains(address));
@@ -262,7 +263,7 @@ pub(super) fn confirm_primary(mut group: Group, change: &mut ApplyContext<'_>) {
         return;
     }
     group.unproven = false;
-    // Whoever was refused their documents gets a new version.
+    // Give the group's pools a new version, so that clients that were refused the topology fetch it again.
     for name in change.state.pools_of(&group.name).to_vec() {
         if let Some(pool) = change.state.pool(name.as_str()).cloned() {
             change.replace_pool(pool.with_version(change.revision));
@@ -413,7 +414,7 @@ mod tests {
             versions.map(|version| forgets(&state, version)),
             [false, true, true, false]
         );
-        // From a backup that was made before any file was applied again.
+        // Restore again, from a backup made before any fleet file was applied.
         state = restore(state, 2_000);
         assert!(forgets(&state, known + 1) && forgets(&state, first + 1));
         put_pool(&mut state, 2);

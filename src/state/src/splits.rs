@@ -55,12 +55,13 @@ pub(super) fn begin(
     new: &BTreeMap<GroupName, Split>,
 ) -> Result<(), Rejection> {
     let known = change.state.pool(pool.as_str()).ok_or(Rejection::Moved)?;
-    // Proxies get the names of the groups that the servers are to have: that is news also where the ring stays.
+    // Create a new version even if the ring is unchanged: proxies must learn the servers' future group names.
     let mut pool = known.with_version(change.revision);
     let mut splits = BTreeMap::clone(&pool.splits);
     for (name, split) in new {
         if let Some(known) = splits.get_mut(name) {
-            // An operator vouches for more proxies, or has given the new group more servers. What those have comes from the same group.
+            // The split has already begun: an operator may ignore more proxies, or give the new group more servers. The
+            // keys of those servers come from the same source group.
             known.ignored_proxies.extend(split.ignored_proxies.iter().cloned());
             let has_more = !split.servers.is_subset(&known.servers);
             if has_more && known.is_pending() && change.level() >= BEGUN_SPLITS_LEVEL {
@@ -91,7 +92,7 @@ fn check_new(
     others: &BTreeMap<GroupName, Split>,
     (name, split): (&GroupName, &Split),
 ) -> Result<(), Rejection> {
-    // The keys of another pool would go along with those of its group, and be deleted.
+    // Reject groups that another pool also uses: the split's cleanup would delete that pool's keys.
     let is_kin = |server: &PoolServer| server.group == split.from || split.kin.contains(&server.group);
     let mut other_pools = change.state.pools().filter(|other| other.name != pool.name);
     if let Some(other) = other_pools.find(|other| other.config.servers.iter().any(is_kin)) {
@@ -191,7 +192,7 @@ pub(super) fn cut_over(
         twin: None,
         ..failover.clone()
     });
-    // Clients may have asked for this name before, and got the former primary.
+    // Publish a switch for the new name: clients may already have looked it up, and got the former primary.
     let switch = EventKind::Switch {
         group: name.clone(),
         from: former,
@@ -206,7 +207,7 @@ pub(super) fn cut_over(
     };
     change.put_applied(id, applied);
 
-    // It has got a new version with the primary of the group.
+    // Read the pool again: the switch of the group's primary has given it a new version.
     let pool = change.state.pool(pool.as_str()).ok_or(Rejection::Moved)?;
     let mut config = pool.config.as_ref().clone();
     config.regroup(&split.servers, &name);
@@ -309,7 +310,7 @@ fn join_again(change: &mut ApplyContext<'_>, group: &Group, former: Address) -> 
     let joining = JoiningInstance {
         run_id,
         may_discard: false,
-        // What it holds is the data of the group.
+        // The former primary holds this group's data, so it must not count as unrelated.
         copies: true,
     };
     new.joining.insert(former, joining);
@@ -371,7 +372,7 @@ pub(super) fn cancel(change: &mut ApplyContext<'_>, group: &Group) -> BTreeSet<A
     let pools: Vec<Arc<Pool>> = pools.cloned().collect();
     let mut instances = BTreeSet::new();
     for pool in pools {
-        // Proxies get the old name of the group again.
+        // Create a new version, so that proxies return to the old group name.
         let mut pool = pool.with_version(change.revision);
         let splits = Arc::make_mut(&mut pool.splits);
         splits.retain(|_, split| {

@@ -15,7 +15,7 @@ impl State {
         let header = self.header_mut();
         header.generation = now.0.max(header.generation + 1);
         header.standing = OrderAuthority::Watches { others: "".into() };
-        // Its only node understands all commands.
+        // This node is the cluster's only one, so its feature level is safe to use.
         header.level = header.level.max(LEVEL);
     }
 

@@ -9,8 +9,8 @@ use crate::{Regions, State};
 impl State {
     /// Builds a pool's topology: its ring, the primary of each server, and its read replicas.
     pub fn topology(&self, pool: &Pool) -> Topology {
-        // A server that is to get a group of its own has the name of that one from the beginning: at the moment of the split its
-        // proxies follow the right one of two primaries.
+        // A server in a pending split already has its future group's name, so that at the cutover its proxies switch to
+        // the right one of the two primaries.
         let config = pool.desired_config();
         let server = |server: &PoolServer| {
             let name = server.group.as_str();

@@ -86,7 +86,7 @@ pub(super) fn collect(
     touched: &DirtyRecords,
     events: &[Event],
 ) -> Option<OperatorChange> {
-    // Taken apart: a new kind of record does not compile until its changes are found, or it is no decision of operators.
+    // Destructure exhaustively, so that a new kind of record does not compile until it is audited or ignored.
     let DirtyRecords {
         groups,
         users,
@@ -116,7 +116,7 @@ pub(super) fn collect(
                 if resets.contains(id) {
                     object.option(&ChangeKind::Reset.option(), gone, None);
                 } else if gone.is_some() && new.members.keys().all(|address| old.members.contains_key(address)) {
-                    // A member that only has another address is there under that.
+                    // Report a removal only if no address is new: otherwise the member may just have changed address.
                     object.option("instances", gone, None);
                 }
             }
@@ -145,7 +145,7 @@ pub(super) fn collect(
                 .chain(leaving.map(|address| format!("{address} leaves")))
                 .collect()
         };
-        // What is wanted is news, and that it is done as well; not each step between.
+        // Record the request and its completion, but not the steps in between.
         let new: Vec<String> = wanted(after).difference(&wanted(before)).cloned().collect();
         let Some(group) = after.group(*id) else { continue };
         let mut object = found.of(ObjectKind::Group, group.name.as_str());
@@ -206,7 +206,7 @@ pub(super) fn collect(
     header(&mut found, before.header(), after.header(), now);
     let begun = |state: &State| state.rollout().map(|rollout| rollout.begun);
     if *rollout && found.changes.is_empty() && begun(before) != begun(after) && after.header().level >= ROLLOUTS_LEVEL {
-        // The file is as before, and instances had other settings.
+        // The fleet file is unchanged, but applying it started a rollout to instances whose settings had drifted.
         let mut object = found.of(ObjectKind::Cluster, ObjectKind::CLUSTER);
         object.option(
             "redis settings",
@@ -294,7 +294,7 @@ fn wishes(found: &mut ChangeCollector, before: &State, after: &State, groups: &B
 
 fn group(object: &mut ObjectRecorder<'_>, old: &Group, new: &Group, now: Timestamp) {
     for row in settings::differing(&old.config, &new.config) {
-        // What a group inherits is changed elsewhere, for thousands of groups at once.
+        // Skip inherited values: their change is recorded once at its source, not for thousands of groups.
         if !old.own.has(row.name) && !new.own.has(row.name) {
             continue;
         }
@@ -304,7 +304,7 @@ fn group(object: &mut ObjectRecorder<'_>, old: &Group, new: &Group, now: Timesta
             some(value).map(|value| value + inherited)
         };
         let (before, after) = (shown(old), shown(new));
-        // A secret looks the same before and after.
+        // Secrets are masked, so a changed secret looks the same before and after.
         if row.is_secret || before != after {
             object.option(row.name, before, after);
         }
@@ -430,7 +430,7 @@ fn user(object: &mut ObjectRecorder<'_>, old: Option<&User>, new: Option<&User>)
 
 /// Records cluster-wide changes, which belong to no single group, pool or user.
 fn header(found: &mut ChangeCollector, old: &StateHeader, new: &StateHeader, now: Timestamp) {
-    // Taken apart: a new field does not compile until its changes are found, or it is no decision of operators.
+    // Destructure exhaustively, so that a new field does not compile until it is audited or ignored.
     let StateHeader {
         cluster: _,
         level: _,

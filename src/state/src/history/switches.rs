@@ -35,7 +35,7 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
         .switches
         .last()
         .filter(|switch| switch.revision == after.revision())?;
-    // The same member at another address: its former one may be another member's by now.
+    // Recognise a moved primary by its host name: another member may have taken its former address.
     let is_same_name = |host| new.member_named(host, last.from.port) == Some(last.to);
     let has_moved =
         last.from != last.to && (last.to.is_placeholder() || last.from_host.as_ref().is_some_and(is_same_name));
@@ -60,7 +60,7 @@ fn attempt(old: &Group, new: &Group) -> Option<SwitchRecord> {
         let fault = Some(reason(abort));
         return Some(SwitchRecord { fault, ..attempt });
     }
-    // The reasons may change often during one outage.
+    // Record "no good replica" once per outage: the replicas' reasons can change many times.
     let since = old.outage.as_ref().map(|outage| outage.since);
     let is_known = last.is_some_and(|last| {
         last.fault == FailoverAbortReason::NoGoodReplica && since.is_some_and(|since| last.at >= since)
@@ -172,7 +172,7 @@ pub(super) fn completed(before: &State, after: &State, events: &[Event]) -> Opti
         };
         let switch = old.switches.last()?;
         let known = after.history().get(switch.revision)?;
-        // The former primary is down more often than not, and is no replica that was late.
+        // Do not count the former primary as a late replica: it is usually down.
         let may_be_away = after.header().level >= FORMER_PRIMARY_LEVEL;
         let should_follow = steps
             .iter()

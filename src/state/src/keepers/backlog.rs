@@ -88,7 +88,7 @@ impl Backlog {
     /// that, one may simply not have switched to the new primary yet.
     pub fn request(&self, has: &StreamExtent, may_begin: bool) -> Result<PsyncRequest, &'static str> {
         let begin = || {
-            // A full one goes on while the request is on its way.
+            // Leave a margin: a full backlog discards its oldest bytes while the request is in transit.
             let margin = match self.has_room {
                 true => 0,
                 false => (self.next - self.first.min(self.next)) / 4,
@@ -104,7 +104,7 @@ impl Backlog {
             false => Err("it has another history, or only newer parts of this one"),
         };
         let behind = || match may_begin && self.role == Role::Primary {
-            // The primary itself has less, for as long as others were tried: it has lost that part.
+            // The primary still has less than the keeper after all sources were tried, so it has lost that data.
             true => begin(),
             false => Err("it has less than this keeper"),
         };
@@ -118,7 +118,7 @@ impl Backlog {
             _ if self.id == ours.id => has.next,
             Some(_) if defects::is_on(Mutation::KeeperKeepsAll) => has.next,
             Some((_, end)) => has.next.min(*end),
-            // It does not follow the new primary yet.
+            // The instance does not replicate from the new primary yet.
             None if ours.former.as_ref().is_some_and(|(former, _)| *former == self.id) => return behind(),
             None => return begin_later(),
         };

@@ -119,7 +119,7 @@ mod tests {
         extent.next += 1;
         for (id, offset, offer) in [
             ("a", 106, PsyncOffer::Continue),
-            // It has a byte that the new primary lacks.
+            // The replica has a byte that the new primary lacks.
             ("a", 107, PsyncOffer::Unavailable),
             ("b", 107, PsyncOffer::Continue),
             ("b", 108, PsyncOffer::Ahead),

@@ -28,13 +28,13 @@ impl SourcePrimaryInfo {
                 "master_failover_state" => state = value,
                 "master_port" => followed_port = value,
                 "shutdown_in_milliseconds" => found.is_stopping = true,
-                // Keepers announce no port.
+                // Keepers announce no port, so Redis lists them with port 0.
                 _ => {
                     has_replica |= name.starts_with("slave") && value.contains(",port=") && !value.contains(",port=0,")
                 }
             }
         }
-        // It may have chosen a keeper before the first write: then it looks for its successor at port 0.
+        // FAILOVER may have chosen a keeper before the first write: the primary then tries to connect to port 0.
         found.awaits_keeper = match state {
             "waiting-for-sync" => !has_replica,
             "failover-in-progress" => followed_port == "0",

@@ -113,7 +113,7 @@ impl UnroutedRow {
     fn new(server: &UnroutedServer, state: &State) -> Self {
         let address = server.address.parse::<Address>().ok();
         let member = address.and_then(|address| Some((state.group_at(address)?, address)));
-        // A replica that never was the primary is in the file on purpose, for reads.
+        // A replica that never was the primary is in the proxy's file on purpose, for reads.
         let is_demoted = member
             .is_some_and(|(group, address)| group.primary != address && group.switches_from(address).next().is_some());
         Self {
@@ -211,7 +211,7 @@ impl ProxyRegistry {
         let is_older = match before {
             _ if self.forgotten.get(&address).is_some_and(|at| heard_at <= *at) => true,
             None => false,
-            // What a node says of its own proxies is right, however long the message took.
+            // A node's report about its own proxy always replaces its previous one, however long it was in transit.
             Some(known) if known.node == owner && owner == node => false,
             Some(known) if owner == node => known.heard_at > heard_at,
             Some(known) => known.heard_at.plus(DELAY_MS) > heard_at,
@@ -259,7 +259,7 @@ impl ProxyRegistry {
     /// Returns the update for `node`: the proxies that all nodes must remember, and those that it
     /// must drop.
     pub fn take_update(&mut self, node: NodeId, state: &State, now: Instant) -> ProxyUpdate {
-        // Every node has to know that a proxy runs a later ring than a backup has.
+        // Include restored pools: every node must know that a proxy may run a newer ring than the backup's.
         let restored = state.pools().filter(|pool| state.is_from_backup(pool));
         let split = state.splits().map(|(pool, ..)| pool).chain(restored);
         let split: BTreeSet<&PoolName> = split.map(|pool| &pool.name).collect();
@@ -270,7 +270,7 @@ impl ProxyRegistry {
         };
         let silent = self.proxies.values().filter(is_wanted);
         let row = |known: &RegisteredProxy| ObservedProxy {
-            // Nodes save what has changed, and numbers of requests always have.
+            // Omit the request counts: they always change, and nodes save every changed report to disk.
             report: ProxyReport {
                 requests: BTreeMap::new(),
                 ..known.report.clone()
@@ -365,7 +365,7 @@ impl ProxyRegistry {
         let follower = |(address, known): (&String, &RegisteredProxy)| {
             let (report, mut uses) = (&known.report, false);
             if known.is_gone(now) || report.state == ProxyState::Fails {
-                // It sends no requests.
+                // Skip a stopped proxy: it cannot write to the old primary.
                 return None;
             }
             let mut follows = true;
@@ -513,7 +513,7 @@ impl RegisteredProxy {
         let pool = |(name, version): (&PoolName, &Revision)| RunningPool {
             name: name.clone(),
             version: *version,
-            // A version that came since the last report is new.
+            // A version published since the proxy's last report has no `behind_since` yet: count it as 0 ms.
             behind_ms: newer(state, name, *version)
                 .map(|_| self.behind_since.get(name).map_or(0, |since| now.since(*since))),
             outruns: outruns(name),

@@ -137,7 +137,7 @@ named_enum! {
 
 pub(super) fn state_word(state: ProxyState, hangs: bool) -> &'static str {
     match state {
-        // It would send no requests to anybody.
+        // A stopped proxy sends no requests, so its state takes precedence over `hangs`.
         ProxyState::Fails => state.word(),
         _ if hangs => HANGS_FLAG,
         _ => state.word(),

@@ -323,7 +323,7 @@ fn a_proxy_with_a_silent_agent_stays_known_while_nodes_and_leaders_change() {
         "counted once"
     );
 
-    // The node that the agent reported to is started anew, and another one leads.
+    // The node that the agent reported to restarts, and another node leads.
     let later = later.plus(1_000);
     let mut registry = next_leader(2, 2, &mut nodes[1], later);
     assert_eq!(

@@ -285,7 +285,7 @@ impl From<bool> for ThresholdMissed {
     }
 }
 
-// From here on: texts that Sentinel does not have.
+// The errors below do not exist in Sentinel.
 
 /// The node has not caught up with its cluster, so its reply could be stale. Clients try another
 /// node on this error code.

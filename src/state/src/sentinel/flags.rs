@@ -6,7 +6,7 @@ use cfgserver_model::{Address, FailoverKind, FailoverStage, Group, LinkState, Re
 use super::RenderTime;
 
 pub fn primary_flags(group: &Group, sighting: Option<&Sighting>) -> String {
-    // The flags of a failover end with `+switch-master`: node-redis does not use a primary that has them.
+    // Clear the failover flags at `+switch-master`: node-redis does not use a primary that has them.
     let failover = group.failover.as_ref();
     let failover = failover.filter(|failover| !matches!(failover.stage, FailoverStage::Reconfigure { .. }));
     let is = |kind: FailoverKind| failover.is_some_and(|failover| failover.kind == kind);

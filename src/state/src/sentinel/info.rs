@@ -34,7 +34,7 @@ impl InfoText {
     }
 
     fn push(&mut self, line: std::fmt::Arguments<'_>) {
-        // Writing to a String has no way to fail.
+        // Writing to a `String` cannot fail.
         let _ = self.0.write_fmt(line);
         self.0.push_str("\r\n");
     }
@@ -69,7 +69,7 @@ impl GroupLines {
         naming: AnnounceMode,
     ) -> Self {
         let plain = layout == InfoLayout::Sentinel;
-        // They look at the address alone.
+        // Sentinel-aware proxies read only the address, not the status, so an unproven primary is unsafe for them.
         let safe = |group: &Group| {
             !group.unproven && is_safe_for_sentinel_aware_proxies(group.name.as_str(), &group.primary_endpoint(naming))
         };

@@ -240,7 +240,7 @@ impl ReplicaEntry<'_> {
         let info = self.sighting.and_then(|sighting| sighting.last_info.as_ref());
         let up = info.is_some_and(|info| info.primary_link_up);
         let down_ms = match info {
-            // Never connected: Redis shows -1 second.
+            // Redis reports -1 second for a replica that has never connected.
             Some(info) if !up => info.primary_link_down_ms.map_or(-1000, |ms| ms as i64),
             _ => 0,
         };

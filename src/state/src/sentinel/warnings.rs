@@ -23,7 +23,7 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
             "down-after-milliseconds {set} counts as {counts}: the unit is milliseconds, and less cannot be measured"
         ));
     }
-    // Mostly all members refuse the same.
+    // Members usually refuse the same commands, so emit one warning per set of commands.
     let mut by: BTreeMap<&[RequiredCommand], Vec<Address>> = BTreeMap::new();
     let refused = seen.refused(group);
     for (address, commands) in &refused {

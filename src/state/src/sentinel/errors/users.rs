@@ -74,7 +74,7 @@ pub fn no_such_user(name: &[u8]) -> Reply {
     Reply::error(format!("ERR No such user '{}'", echo(name)))
 }
 
-// From here on: texts that Sentinel does not have.
+// The errors below do not exist in Sentinel.
 
 /// In protected mode: a remote client attempted a change without authenticating.
 pub const PROTECTED: &str = "NOAUTH Clients on other machines may only read until they have logged in with a password: \

@@ -280,13 +280,13 @@ fn a_clock_that_was_ahead_dates_no_later_change_and_its_own_are_known() {
     let before = change(3, today, None);
     let wrong = change(4, 2 * today, None);
     let after = change(5, 2 * today + 1, Some(today + 1));
-    // The cluster's time has not reached this node.
+    // The proposer has not yet learnt the cluster time, which is ahead.
     let last = change(6, today + 2, None);
     let history = world.state.history();
     let dated = [before, wrong, after, last].map(|revision| history.get(revision).unwrap().dated().0);
     assert_eq!(dated, [today, 2 * today, today + 1, today + 2]);
     assert_eq!(history.misdated(Timestamp(today + 3)), [wrong].into());
-    // Years later, too.
+    // The result is the same years later.
     assert_eq!(history.misdated(Timestamp(9 * today)), [wrong].into());
 }
 
@@ -294,7 +294,7 @@ fn a_clock_that_was_ahead_dates_no_later_change_and_its_own_are_known() {
 fn values_with_an_end_are_recorded_as_they_were_set_after_a_clock_was_ahead() {
     let end = Timestamp(1_800_000_000_000);
     let failover = |value| set(&[Setting::Automatic(value)]);
-    // Ahead by less than the normal skew, and by hours.
+    // The clock is ahead by less than the normal skew, then by hours.
     for ahead_ms in [1_000, 8 * 3_600_000] {
         let mut world = TestedState::with_history();
         world.done(Command::Raise { level: LEVEL });
@@ -400,7 +400,7 @@ fn the_history_has_a_limit_and_switches_do_not_push_out_what_operators_did() {
     let records = state.all_records().into_iter();
     let again = State::from_records(records.map(|record| (record.key, record.value.unwrap())));
     assert_eq!(again.unwrap(), state);
-    // What is too old goes in small steps.
+    // Expired records are deleted in small batches.
     let mut upgraded = state.clone();
     let written = done(&mut state, quorum(1), History::AGE_MS_MAX + 60_000);
     assert!(written < 40, "{written} records were written for one entry");

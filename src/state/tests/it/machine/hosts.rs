@@ -100,7 +100,7 @@ fn a_name_makes_a_member_of_who_is_none() {
     let events = world.done(world.name(3, "c"));
     assert!(events.is_empty(), "a member already");
     assert_eq!(world.group("g").hosts.len(), 4);
-    // A name that a member has stays with it, and an instance of another group with that.
+    // A host name stays with the member that has it, and an instance of another group stays in that group.
     world.done(world.name(5, "c"));
     world.done(monitor_named("other", away(6), "e"));
     world.done(world.name(6, "f"));
@@ -169,7 +169,7 @@ fn a_member_moves_only_to_where_nobody_else_is() {
         Rejection::Invalid,
         "it has no name"
     );
-    // Discovered by its address before the name was looked at: the same instance.
+    // An instance discovered by address before the name was resolved is the same instance.
     world.done(world.readdress(2, 3));
     assert_eq!(world.group("g").members.len(), 2);
     assert_eq!(world.group("g").members.get(&away(3)), Some(&member(3)));

@@ -156,7 +156,7 @@ fn each_version_of_a_pool_is_one_event_behind_the_switch_that_made_it() {
     assert_eq!(news(&events), [("topology p".to_owned(), version)]);
     let switch = |event: &Event| matches!(event.kind, EventKind::Switch { .. });
     assert!(events.iter().position(switch) < Some(events.len() - 1), "{events:?}");
-    // A node that was behind tells the difference.
+    // A node that catches up publishes the same topology event.
     assert_eq!(
         news(&catch_up_events(&before, &world.state)),
         [("topology p".to_owned(), version)]
@@ -245,7 +245,7 @@ fn replicas_for_reads_have_a_version_of_their_own() {
     );
     read_from_replicas(&mut world);
     let version = world.pool_version("p");
-    // The primary, and what is no member, cannot be replicas.
+    // The primary and non-members are ignored as read replicas.
     let events = world.done(set_readable(&[1, 2, 3, 9]));
     let first = world.state.revision();
     assert_eq!(news(&events), [("reads p".to_owned(), first)]);
@@ -314,7 +314,7 @@ fn what_has_changed_since_the_plan_is_not_overwritten() {
         "it is gone"
     );
     assert_eq!(world.refused(command(change("p", on - 1, &["g"]))), Rejection::Moved);
-    // A failover is no change of the pool.
+    // A failover does not count as a change of the pool's configuration.
     let (group, on_group) = world.version();
     world.done(Command::Adopt {
         group,

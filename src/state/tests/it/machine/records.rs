@@ -63,13 +63,13 @@ fn records_that_could_not_be_written_together_are_refused() {
         &|records| records.get_mut(&key(1)).unwrap().push(0),
         "goes on behind its end",
     );
-    // A header of an earlier moment.
+    // The header is older than the group records.
     let earlier = stored(&State::default())[&b"h"[..]].clone();
     refused(
         &|records| drop(records.insert(b"h".to_vec(), earlier.clone())),
         "beyond the last one",
     );
-    // Two groups of one name, with a record of another history.
+    // A record from another state's history gives two groups the same name.
     let mut other = TestedState::default();
     other.done(monitor("g", 8, 1));
     other.done(monitor("x", 9, 1));

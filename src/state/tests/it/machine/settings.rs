@@ -125,7 +125,7 @@ fn what_a_node_announces_goes_with_the_node() {
         nodes.get_mut(&1).unwrap().address = "10.0.0.9:26379".to_owned();
         nodes.get_mut(&2).unwrap().address = "10.0.0.9:26380".to_owned();
     }
-    // The second is told where it announces to be, wherever the others reach it.
+    // Only node 1 gets an event: clients see node 2 at its announced address, whatever its peer address is.
     let events = world.done(elsewhere);
     assert_eq!(kinds(&events), ["NodeMoved"]);
     world.done(nodes(&[1]));

@@ -318,7 +318,7 @@ fn the_former_primary_can_be_given_a_half_back() {
     };
     assert_eq!(world.state.former_primary(&world.group("g")), Some(at(1)));
     assert_eq!(world.refused(take_back(&world, at(9))), Rejection::Moved, "a stranger");
-    // The failover that made two groups is over.
+    // End the failover that split the group.
     let group = world.group("g");
     world.done(Command::EndFailover {
         group: group.id,
