@@ -163,7 +163,7 @@ impl FailedElections {
 
 /// Returns a random jitter below [`JITTER_MS`].
 fn spread_ms() -> u64 {
-    // Without random numbers the nodes still differ by when they heard the last leader.
+    // Zero jitter is an acceptable fallback: the nodes still differ in when they last heard the leader.
     let [byte] = random::bytes().unwrap_or([0]);
     u64::from(byte) * JITTER_MS / 256
 }
@@ -208,7 +208,7 @@ impl ConsensusCore {
             let leads = metrics.state == ServerState::Leader;
             if leads && led != Some(metrics.current_term) {
                 led = Some(metrics.current_term);
-                // An error means that openraft has ended, which `monitors` handles.
+                // An error means that openraft has stopped, which `monitors` handles.
                 _ = self.raft.trigger().heartbeat().await;
             }
             match (*writes.borrow_and_update(), writes_since) {
@@ -227,7 +227,7 @@ impl ConsensusCore {
             }
             let awaits = *awaited.borrow_and_update() > 0 && !defects::is_on(Mutation::LateVoteDropped);
             let may_stand = !awaits && writes_since.is_none() && pause_until.is_none() && !*retired.borrow_and_update();
-            // Each call wakes openraft, which then reports its metrics and wakes this loop.
+            // Call `elect` only on a change: each call wakes openraft, whose metrics would wake this loop again.
             if allowed.replace(may_stand) != Some(may_stand) {
                 self.raft.runtime_config().elect(may_stand);
             }

@@ -160,7 +160,7 @@ impl ApplyFeed {
             return;
         }
         let mut gate = self.gate();
-        // Nothing is applied: this node is in no cluster yet, and "no such group" would be wrong.
+        // A node that has applied nothing is in no cluster yet: keep it unready, or it would answer "no such group".
         let silent = |collecting: &StartupCatchUp| now.since(collecting.heard) >= GRACE_MS;
         if gate.applied > 0 && gate.collecting.as_ref().is_some_and(silent) {
             self.open(&mut gate);

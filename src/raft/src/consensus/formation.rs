@@ -216,7 +216,7 @@ impl ConsensusCore {
                     missing.insert(id, refusal.to_string());
                     refusals.push((address.clone(), refusal));
                 }
-                // A defect for tests: nodes with data are ignored.
+                // This injected defect, for tests only, ignores nodes that have data.
                 Ok(probed) if probed.initialised && defects::is_on(Mutation::EmptyNodeFounds) => {}
                 Ok(probed) => {
                     if self.local.cluster().is_none()

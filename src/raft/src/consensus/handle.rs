@@ -103,7 +103,7 @@ impl RaftHandle {
         let mut failure = self.core.failure.subscribe();
         match failure.wait_for(Option::is_some).await.map(|failure| failure.clone()) {
             Ok(Some(failure)) => failure,
-            // The sender lives in the core, which this handle holds.
+            // The channel cannot close: the sender is in the core, which this handle keeps alive.
             _ => std::future::pending().await,
         }
     }
@@ -116,7 +116,7 @@ impl RaftHandle {
     /// Returns `base` with the Raft, peer and disk fields filled in.
     pub fn status(&self, base: &NodeStatus) -> NodeStatus {
         let metrics = self.core.metrics();
-        // Read before the protection, so that a ready node has that of its cluster.
+        // Read `ready` before `protected`, so that a ready node always reports its cluster's protection.
         let ready = self.core.feed.ready();
         let complaints = *lock(&self.core.complaints);
         NodeStatus {
@@ -169,7 +169,7 @@ impl RaftHandle {
         let ms_since = |then: Instant| self.core.clock.now().since(then);
         let heard_ms = contact.and_then(|contact| contact.last_heard).map(ms_since);
         let contact_ms = [acked_ms, heard_ms].into_iter().flatten().min();
-        // A node that has just started had no contact with any other yet: that does not make them lost.
+        // Without any contact yet, count from when the peer became known, so that a starting node reports none down.
         let silent_ms = contact_ms.or(contact.map(|contact| ms_since(contact.known_since)));
         PeerStatus {
             id,
@@ -186,7 +186,7 @@ impl RaftHandle {
 
     /// Stops Raft on this node immediately. A leader should transfer leadership first.
     pub async fn shut_down(&self) {
-        // First, so that the monitors do not take the end of Raft for a failure.
+        // Cancel first, so that the monitors do not treat Raft's shutdown as a failure.
         self.core.tasks.stopping().cancel();
         _ = self.core.raft.shutdown().await;
         self.core.tasks.shut_down(SHUTDOWN_TIMEOUT).await;

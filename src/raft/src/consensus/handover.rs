@@ -41,7 +41,7 @@ struct OrderPause<'a>(&'a Handovers);
 impl Handovers {
     /// Whether the leader of `term` must send no orders.
     pub(super) fn block_orders(&self, term: Term) -> bool {
-        // In this order, because a transfer sets the term before it drops its pause.
+        // Read `preparing` first: a transfer sets `begun_in` before it drops its pause, so one check always sees it.
         self.preparing.load(Ordering::SeqCst) > 0 || self.begun_in.load(Ordering::SeqCst) == term
     }
 
@@ -82,7 +82,7 @@ impl ConsensusCore {
         self.await_caught_up(to, TAKE_OVER_TIMEOUT).await?;
         let pause = self.handovers.pause_orders();
         self.await_orders().await?;
-        // The pause would be extended for a term that is over, and orders would be sent during the transfer.
+        // If the term has changed, the pause would cover the old term, and orders could be sent during the transfer.
         if self.metrics().current_term != metrics.current_term {
             return Err(WriteError::NoLeader);
         }
@@ -127,7 +127,7 @@ impl ConsensusCore {
             let Some(node) = metrics.membership_config.get_node(id) else {
                 continue;
             };
-            // A new connection: one that is open may belong to a process that has ended since.
+            // Use a new connection: an open one may belong to a process that has since exited.
             let contact = self.links.one_off(Some(*id), &node.address);
             match contact.call(Call::Ping, Vec::new(), SUCCESSOR_PING_TIMEOUT).await {
                 Ok(_) => return Ok(*id),

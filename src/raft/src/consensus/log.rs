@@ -96,7 +96,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // That the candidate of this vote has become leader need not survive a power cut: no other node gets the vote.
+        // Skip the sync if the vote only becomes committed: the vote for that candidate is already durable.
         if self
             .read_vote()
             .await?
@@ -158,7 +158,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         self.store.purge(log_id.index, encode(&log_id))?;
-        // A store whose log begins behind `log_id` has nothing to purge, and says so by keeping its marker.
+        // If the log already starts after `log_id`, the store purges nothing and keeps its old marker.
         if self.purged()? != Some(log_id) {
             self.store.put(MetaKey::Purged, encode(&log_id))?;
         }

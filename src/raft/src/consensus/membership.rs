@@ -112,7 +112,7 @@ impl ConsensusCore {
     async fn add_node(&self, id: NodeId, address: &str) -> Result<WriteReply, WriteError> {
         let standing = self.standing(id, address)?;
         if standing == JoiningNodeStatus::Voter {
-            // The answer to an earlier request was lost.
+            // The node is already a voter: this is a retry of a request whose reply was lost.
             return self.await_voter(id).await;
         }
         if standing == JoiningNodeStatus::NotMember {
@@ -121,7 +121,7 @@ impl ConsensusCore {
                     self.change(|| self.raft.add_learner(id, node.clone(), false)).await?;
                     info!(target: "cfgserver::raft", node = id, address, "node added as learner");
                 }
-                // An earlier request was given up, and its change has come through meanwhile.
+                // An earlier, abandoned request has added the node in the meantime.
                 Err(_) if self.standing(id, address)? != JoiningNodeStatus::NotMember => {}
                 Err(refusal) => return Err(refusal),
             }
@@ -147,7 +147,8 @@ impl ConsensusCore {
             return Err(refused(format!("no node {id}")));
         };
         if known.address != address {
-            // The handshake refuses another node, another data directory, and a connection of this node to itself.
+            // The handshake verifies the node id and data directory. Skip it for this node, because
+            // the handshake also refuses a node's connection to itself.
             if (id, &address) != (self.me, &self.node.address) {
                 let probed = probe(&self.links, Some(id), &address).await;
                 probed.map_err(|error| refused(format!("node {id} at {address}: {error}")))?;
@@ -264,8 +265,8 @@ impl ConsensusCore {
             ..probed.node
         };
         if probed.initialised {
-            // An earlier leader had begun to add the node, and that change was lost. The node was never a member, so no
-            // leader relies on its vote, and its log is continued.
+            // Accept a node whose addition an earlier leader began but lost. The node was never a member, so no leader
+            // relies on its vote, and it can keep its log.
             let begun = probed.cluster == Some(cluster) && !self.feed.state().nodes().contains_key(&id);
             return begun.then_some(node).ok_or_else(|| at(&"already has data"));
         }
@@ -287,12 +288,12 @@ impl ConsensusCore {
         removable(&metrics, id)?;
         if id == self.me {
             self.await_rest(&metrics, id).await?;
-            // Nothing is done yet: the calling node repeats the request to the successor.
+            // Nothing has changed yet, so `NoLeader` makes the calling node retry on the successor.
             self.hand_over(None).await?;
             return Err(WriteError::NoLeader);
         }
         let _changing = self.begin_change(by).await?;
-        // The change that was waited for may have been about this very node.
+        // Check again: the membership change that this one waited for may have affected the same node.
         let metrics = self.metrics();
         let node = removable(&metrics, id)?;
         let votes = metrics.membership_config.voter_ids().any(|voter| voter == id);
@@ -360,7 +361,7 @@ impl ConsensusCore {
         let is_over = |metrics: &Metrics| metrics.state != ServerState::Leader || has_caught_up(metrics) || is_dead();
         self.await_metrics(limit, is_over).await;
         match self.metrics() {
-            // A former leader replicates nothing. The calling node repeats the request to its successor.
+            // A former leader replicates nothing, so `NoLeader` makes the calling node retry on the successor.
             metrics if metrics.state != ServerState::Leader => Err(WriteError::NoLeader),
             metrics if has_caught_up(&metrics) => Ok(()),
             _ => Err(refused(format!("node {id} has not caught up in time"))),

@@ -92,7 +92,7 @@ impl ConsensusCore {
             self.feed
                 .heard_from_leader(committed.map(|id| id.index), self.clock.now());
         }
-        // The leader decides by what the feed has published, so that must be complete first.
+        // Act as leader only once the feed has caught up: the leader's decisions use the published state.
         let knows = self.feed.ready() && metrics.last_applied.as_ref().is_some_and(own_term);
         let leadership = Leadership {
             leader: metrics.current_leader,
@@ -130,7 +130,7 @@ impl ConsensusCore {
         let mut membership = self.raft.server_metrics();
         let mut leadership = self.leadership.subscribe();
         let mut understood = CommonLevelTracker::default();
-        // Older nodes drop the record of protection, so it is repeated when the last one has been upgraded.
+        // Older nodes drop the protection flag, so the leader proposes it again once all nodes are upgraded.
         let mut all_know_protection = false;
         loop {
             let leads = leadership.borrow_and_update().is_leader;
@@ -165,7 +165,8 @@ impl ConsensusCore {
                 self.end_joint().await;
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            // Otherwise only a new membership needs a command, and the metrics change with every heartbeat.
+            // Watch the full metrics only while unsettled: they change with every heartbeat, and otherwise only a
+            // membership change needs a command.
             let is_unsettled = !is_committed(&metrics) || self.feed.state().header().level < LEVEL;
             tokio::select! {
                 biased;
@@ -259,7 +260,7 @@ impl ConsensusCore {
         match link.call(Call::Ping, encode(&self.self_report()), PING_TIMEOUT).await {
             Ok(answer) => {
                 self.contacts.answered_by(id, self.clock.now());
-                // Nodes of the first release answer with nothing.
+                // Nodes of the first release send an empty reply.
                 let answer: PeerPingReply = decode(&answer).unwrap_or_default();
                 self.record_peer_report(id, answer.own);
                 self.check_stale_data_dir(id, answer.yours);

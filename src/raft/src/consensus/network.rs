@@ -204,7 +204,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        // A new leader that had to connect first would be three round trips late, and other nodes would stand meanwhile.
+        // Connect now: a new leader that had to connect first would be three round trips late with its heartbeats, and
+        // other nodes would start elections meanwhile.
         for purpose in [LinkPurpose::Heartbeat, LinkPurpose::Append] {
             self.link(purpose).connect();
         }

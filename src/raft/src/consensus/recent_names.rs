@@ -90,7 +90,7 @@ fn is_recent(then: Instant, now: Instant) -> bool {
 
 /// Returns the command that recreates a removed group as it was, with `changed` applied.
 pub(super) fn recreate_command(group: &Group, changed: &[Setting]) -> Command {
-    // The quorum is an argument of its own.
+    // Leave the quorum out of the settings: `Configure` has a separate field for it.
     let own = settings::changes(&group.config).into_iter();
     let own = own.filter(|setting| !matches!(setting, Setting::Quorum(_)));
     Command::Configure {

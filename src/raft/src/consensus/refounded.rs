@@ -67,7 +67,7 @@ pub fn restore(
         ..NodeIdentity::generate(node_id, Some(incarnation))?
     };
     let state = backup.state.restored(node_id, backup.taken, now, by);
-    // It learns its address when it starts.
+    // The node's address stays empty until the node starts.
     write(store, &identity, &state, None, Node::default())
 }
 
@@ -109,7 +109,7 @@ fn read(store: &dyn Store) -> io::Result<(NodeIdentity, SurvivorData)> {
             EntryPayload::Blank => {}
             EntryPayload::Membership(changed) => membership = StoredMembership::new(last, changed),
             EntryPayload::Normal(command) => {
-                // Whoever was told that this was done must not find it undone.
+                // Apply uncommitted entries too: a client may have been told that they succeeded.
                 apply(&mut state, &command);
                 unconfirmed += u64::from(last > committed);
             }
@@ -137,7 +137,7 @@ fn write(store: &dyn Store, identity: &NodeIdentity, state: &State, last: Option
         last.map(|last| last.leader_id.term),
     ];
     let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
-    // Not committed: the node is elected in the next term when it starts.
+    // Leave the vote uncommitted: the node elects itself in the next term when it starts.
     let vote = Vote::new(term, identity.node_id);
     let first = LogId::new(vote.leader_id.to_committed(), last.map_or(1, |last| last.index + 1));
     let node = Node {
@@ -161,7 +161,7 @@ fn write(store: &dyn Store, identity: &NodeIdentity, state: &State, last: Option
         (MetaKey::Applied, encode(&applied)),
         (MetaKey::Snapshot, encode(&snapshot)),
     ];
-    // The log that is purged is in the state already. Closing the store makes the purge durable.
+    // The state already contains the purged entries. Closing the store makes the purge durable.
     store.replace_state(&state.all_records(), meta)?;
     store.purge(first.index, encode(&first))
 }

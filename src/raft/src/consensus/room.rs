@@ -32,7 +32,7 @@ impl ConsensusCore {
             return Ok(());
         }
         if self.successor_with_room().is_some() {
-            // Nothing was done: the same write goes to the successor within its deadline.
+            // Nothing was written, so `NoLeader` makes the caller retry on the successor within its deadline.
             return Err(WriteError::NoLeader);
         }
         Err(WriteError::Refused(format!(
@@ -66,7 +66,7 @@ impl ConsensusCore {
             if self.store.room() == DiskSpace::Enough || !self.leadership.borrow().is_leader {
                 continue;
             }
-            // The last reports are a second old, and the other disks may have filled up as well.
+            // Ping first: the last reports are a second old, and the other disks may have filled up too.
             self.ping_others().await;
             let Some(to) = self.successor_with_room() else { continue };
             info!(target: "cfgserver::raft", to, "transferring leadership to a node with free disk space");

@@ -62,7 +62,7 @@ impl ApplySink for RemovalTrackingSink {
     }
 
     fn replaced(&self, before: Arc<State>, after: Arc<State>) {
-        // When a group went away in between is not known: it may be long ago.
+        // Record no removals from a snapshot: the groups that it lacks may have been removed long ago.
         self.state_was(&after);
         self.sink.replaced(before, after);
     }
@@ -97,7 +97,7 @@ impl GroupNameLocks {
         name.as_str().hash(&mut hasher);
         let turn = &self.0[hasher.finish() as usize % LOCK_STRIPES];
         let taken = tokio::time::timeout(limit, turn.lock()).await;
-        // Nothing was done: the cluster takes no writes.
+        // A timeout means that the cluster commits no writes. Nothing was proposed, so a retry is safe.
         taken.map_err(|_| WriteError::NoLeader)
     }
 }
@@ -199,7 +199,7 @@ impl ConsensusCore {
             if back.rejection() != Some(&Rejection::DuplicateName) {
                 return Ok(reply);
             }
-            // Another sequence has monitored it elsewhere in the meantime: the setting is for that group.
+            // Another client has monitored the name at another address meanwhile: retry the SET on that group.
         }
     }
 

@@ -117,7 +117,7 @@ impl ConsensusCore {
             Call::Vote => {
                 let body: VoteBody = decode(&body).map_err(told)?;
                 self.connect_to_candidate(caller.id);
-                // A leader that hands over does not rely on its lease any more.
+                // A leadership transfer need not wait: the old leader no longer relies on its lease.
                 if !body.leadership_transfer {
                     self.elections.await_old_lease_expiry(self.clock).await;
                 }
@@ -131,7 +131,7 @@ impl ConsensusCore {
                 let request = body.into_request(self.metrics().vote);
                 let last = request.last_log_id;
                 let mut response = self.raft.pre_vote(request).await.map_err(told)?;
-                // If the caller has more of the log, it refuses this node: then the caller must not wait.
+                // Break ties only between equal logs: a caller with a newer log refuses this node, so it must not lose.
                 response.vote_granted &= last != response.last_log_id || !self.elections.wins_tie_against(caller.id);
                 Ok(encode(&response))
             }
@@ -146,7 +146,7 @@ impl ConsensusCore {
                 self.fail(NodeFailure::Removed);
                 Ok(Vec::new())
             }
-            // Nodes of the first release send no facts with it.
+            // Nodes of the first release send pings without a body.
             Call::Ping if body.is_empty() => Ok(Vec::new()),
             Call::Ping => {
                 let acknowledged = decode(&body).map_err(told)?;
@@ -249,7 +249,7 @@ impl ConsensusCore {
     /// lost acknowledged data.
     fn contradiction(&self, request: &AppendEntriesRequest<TypeConfig>) -> std::io::Result<Option<u64>> {
         let metrics = self.metrics();
-        // A former leader that was cut off has entries that were never committed. openraft refuses it.
+        // Skip a deposed leader: it may have entries that were never committed, and openraft rejects its request.
         let leads = request.vote.leader_id.term >= metrics.current_term;
         let Some(applied) = metrics.last_applied.filter(|_| leads) else {
             return Ok(None);
@@ -268,7 +268,7 @@ impl ConsensusCore {
                     .transpose()?
                     .map(|entry| entry.log_id)
             };
-            // What is in a snapshot only cannot be compared.
+            // Entries that were compacted into a snapshot cannot be compared.
             if own.is_some_and(|own| own != id) {
                 return Ok(Some(id.index));
             }

@@ -262,7 +262,7 @@ impl ConsensusCore {
     /// Whether this node leads and a majority answered within the lease.
     pub(super) fn holds_lease(&self) -> bool {
         let lease = self.lease();
-        // After a stall this node may be elected again before it has caught up with the terms in between.
+        // Compare terms too: after a stall, this node may be re-elected before it has applied the terms in between.
         let leadership = *self.leadership.borrow();
         let receiver = self.raft.metrics();
         let metrics = borrow_metrics(&receiver);

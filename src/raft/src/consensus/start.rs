@@ -228,7 +228,7 @@ async fn own_identity(options: &StartOptions) -> Result<NodeIdentity, StartError
             if identity.round_trip() >= round_trip {
                 return Ok(identity);
             }
-            // On the disk before a leader is promised anything for it.
+            // Persist the longer round trip before granting a lease based on it, so that the lease survives a restart.
             let longer = identity.with_round_trip(round_trip);
             longer.save(options.store.as_ref()).await?;
             Ok(longer)
@@ -260,7 +260,7 @@ async fn look_around(options: &StartOptions, links: &Links, loaded: &StoredState
     };
     let empty = loaded.index() == 0 && options.store.last()?.is_none();
     let founds = matches!(options.bootstrap, RaftBootstrap::Peers(_));
-    // Among founders, this node's secret is as good as any other.
+    // A bootstrapping node counts towards the majority itself: its secret is as likely to be right as any other.
     let count = others.len() + usize::from(empty && founds);
     let questions = others.into_iter().map(|(id, address)| async move {
         let answer = probe(links, id, &address).await;
@@ -274,7 +274,8 @@ async fn look_around(options: &StartOptions, links: &Links, loaded: &StoredState
                     return Err(StartError::Refused(reason));
                 }
             }
-            // Nodes are replaced at their addresses, and `--peers` stays as it was: a member knows the others by its log.
+            // Ignore another node id at this address: `--peers` goes stale when nodes are replaced, and a member knows
+            // its peers from its log.
             Err(CallError::Refused(HandshakeRefusal::Node { .. })) if !empty => {}
             Err(CallError::Refused(refusal)) => refusals.push((address, refusal)),
             Ok(_) | Err(_) => {}

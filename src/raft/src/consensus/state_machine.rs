@@ -84,7 +84,7 @@ impl StateMachine {
     ) -> io::Result<Self> {
         let current = decode_some::<SnapshotRecord>(store.get(MetaKey::Snapshot)?)?;
         if let Some(snapshot) = &current {
-            // A follower could get the damaged snapshot: do not start.
+            // Refuse to start with a corrupt snapshot, which could otherwise be sent to a follower.
             unpack(&snapshot.data)?;
         }
         clock.advance_to(loaded.state.header().now);

@@ -10,7 +10,7 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use crate::peers::RoundTrip;
 
-// Times for the usual round trip ([`RoundTrip`]).
+// These times are for the default round trip. [`RoundTrip`] scales them for longer ones.
 
 const HEARTBEAT_MS: u64 = 125;
 const ELECTION_MIN_MS: u64 = 300;
@@ -54,7 +54,7 @@ impl Tuning {
             election_timeout_min: stretched(ELECTION_MIN_MS),
             election_timeout_max: stretched(LEASE_MS),
             enable_pre_vote: Some(true),
-            // A restarted leader asks for votes like any other.
+            // A restarted leader must win an election again, like any other node.
             enable_leader_restore: Some(false),
             install_snapshot_timeout: 30_000,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),

@@ -86,7 +86,7 @@ impl ConsensusCore {
         if !must_raise(wanted, self.feed.state().header().level) {
             return Ok(());
         }
-        // A new leader learns the levels of the others with their next answers.
+        // Wait briefly: a new leader learns its peers' feature levels only from their next replies.
         let until = self.clock.now().plus(LEVEL_REPORTS_TIMEOUT_MS);
         while self.common_level(&self.metrics()).is_none() && self.clock.now() < until {
             tokio::time::sleep(RETRY_BACKOFF).await;
@@ -105,7 +105,7 @@ impl ConsensusCore {
         };
         loop {
             tokio::time::sleep(SLOW_WRITE).await;
-            // Without a turn the group may be on its way out of the state.
+            // Retry if the name is locked: a pending command may be removing the group.
             let Ok(_turn) = self.name_locks.lock_name(&name, Duration::ZERO).await else {
                 continue;
             };
@@ -179,7 +179,7 @@ impl ConsensusCore {
     /// Executes a write on the current leader. Resolves when it is applied on this node.
     pub(super) async fn write(self: &Arc<Self>, write: Write, requester: Requester) -> Result<WriteReply, WriteError> {
         let limit = RequestRow::of(&write).timeout.duration(self.write_timeout);
-        // A node that has itself removed may never see that applied.
+        // A node that removes itself may never apply that entry, so it must not wait for it.
         let leaves = write == Write::Admin(AdminRequest::RemoveNode { id: self.me });
         let until = self.clock.now().plus(limit.as_millis() as u64);
         let done = self.try_until(write, requester, until).await?;
@@ -202,12 +202,12 @@ impl ConsensusCore {
         requester: Requester,
         until: Instant,
     ) -> Result<Forwarded, WriteError> {
-        // Long limits are for the work, not for the wait for a majority.
+        // Wait for a leader only for the normal write timeout: longer deadlines are for executing the request.
         let patience_ms = self.write_timeout.as_millis() as u64;
         let mut led_at = self.clock.now();
         loop {
             let leadership = *self.leadership.borrow();
-            // Raft remembers one that was cut off until the next is elected, and its connection would stay silent.
+            // Ignore a silent leader: Raft reports it until the next election, and a forwarded write would hang.
             let leader = leadership
                 .leader
                 .filter(|leader| *leader == self.me || self.hears_leader());

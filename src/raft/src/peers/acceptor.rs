@@ -201,15 +201,15 @@ async fn begin(
         put_answer(number, Err("ERR unknown peer request".to_owned()), out);
         return Ok(());
     };
-    // A node that missed its removal learns of it in the next handshake. Its other connections stay, because they can carry
-    // the reply to the removal itself.
+    // Close the connection on a ping, so that a node that missed its removal learns of it in the next handshake. Its
+    // other connections stay open, because they may carry the reply to the removal itself.
     if call == Call::Ping && local.is_removed(caller.id) {
         return Err(io::Error::other(
             HandshakeRefusal::Removed { id: caller.id }.to_string(),
         ));
     }
     let mut answer = service.call(caller, call, body);
-    // Without tokio's cooperative budget: a request that is not polled here could be overtaken by the next one.
+    // Bypass tokio's cooperative budget: a request that is not polled here could be overtaken by the next one.
     let first = std::future::poll_fn(|context| Poll::Ready(answer.as_mut().poll(context)));
     match tokio::task::unconstrained(first).await {
         Poll::Ready(answer) => put_answer(number, answer, out),

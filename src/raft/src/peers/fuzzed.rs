@@ -36,7 +36,7 @@ pub fn greeting(bytes: &[u8]) {
         check_request(request);
     }
     check_replies(stream);
-    // The bytes as the body of a request.
+    // Also use the bytes as the body of a request.
     check_request(&[Bytes::new(), Bytes::from_static(b"1"), Bytes::copy_from_slice(stream)]);
     if let Ok(welcome) = unpack::<Welcome>(stream) {
         let packed = pack(&welcome);

@@ -171,7 +171,7 @@ pub(super) async fn call(
             return Err(HandshakeRefusal::NotCfgserver.into());
         }
         Ok(other) => return Err(refused(other)),
-        // Redis quotes the request in its error, and the request is not valid text.
+        // A Redis server echoes the binary request in its error, which then cannot be decoded as text.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(HandshakeRefusal::NotCfgserver.into()),
         Err(error) => return Err(error.into()),
     };
@@ -258,7 +258,7 @@ async fn greet(
     if !keys.iter().any(known) {
         return Err(HandshakeRefusal::Secret.into());
     }
-    // After the proof: a refusal tells the caller more about this cluster than its id.
+    // Check only after the caller's proof: a refusal reveals more about this cluster than its id.
     check_hello(local, &hello)?;
     stream.write_all(b"+OK\r\n").await?;
     Ok(AuthenticatedPeer {

@@ -26,7 +26,7 @@ use super::codec::PeerReplyDecoder;
 use super::handshake::{self, HandshakeError, HandshakeRefusal};
 use super::{Call, LocalPeerIdentity, RoundTrip};
 
-// The limits below hold for the usual round trip. [`RoundTrip`] stretches them for longer ones.
+// These timeouts are for the default round trip. [`RoundTrip`] scales them for longer ones.
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Timeout for connecting plus the handshake, which together take three round trips.
@@ -149,7 +149,7 @@ impl Link {
     /// request.
     pub fn connect(&self) {
         let (answer, _) = oneshot::channel();
-        // A request without a caller opens the connection and is dropped there. A full queue has opened it already.
+        // A request without a receiver opens the connection but is never sent. A full queue opens it anyway.
         _ = self.jobs.try_send(QueuedPeerCall {
             call: Call::Ping,
             body: Vec::new(),
@@ -298,7 +298,7 @@ impl PeerLinkTask {
                 Err(CallError::Unreachable(error.to_string()))
             }
             Ok(Err(HandshakeError::Refused(refusal))) => {
-                // The caller of a contact logs the error itself.
+                // The caller of a one-off link logs the error itself.
                 if self.purpose != LinkPurpose::OneOff && self.logged.as_ref() != Some(&refusal) {
                     warn!(target: "cfgserver::peer", peer = self.to, address = %self.address, %refusal,
                         "connection to a peer refused");
@@ -330,7 +330,7 @@ impl PeerLinkTask {
             Ok(()) => io::Error::other("no longer needed"),
             Err(error) => error,
         };
-        // The kernel may still hold requests. They must not be delivered after their callers got an error.
+        // Reset the connection, so that the kernel does not deliver buffered requests after their callers got an error.
         _ = stream.reset_on_drop();
         for (_, (_, answer)) in flight.waiting {
             _ = answer.send(Err(CallError::Lost(error.to_string())));
@@ -339,7 +339,7 @@ impl PeerLinkTask {
     }
 
     fn launch(&mut self, job: QueuedPeerCall, flight: &mut InFlightCalls) {
-        // The caller has given up. A request that arrives late can do harm.
+        // Drop a request whose caller has given up: it could do harm if it arrived late.
         if !job.answer.is_closed() {
             self.send(job, flight);
         }

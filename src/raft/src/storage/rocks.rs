@@ -54,7 +54,7 @@ pub struct RocksStore {
     incarnation: String,
     signature: Signature,
     room: DiskSpaceMonitor,
-    // Fields are dropped in this order: the thread ends before the database is closed.
+    // Fields are dropped in declaration order: the sync thread must exit before the database is closed.
     wal_sync: WalSync,
     disk: Arc<Disk>,
 }
@@ -262,8 +262,7 @@ impl Store for RocksStore {
         let mut bounds = self.lock();
         let (next, removed) = bounds.truncate(index);
         let log = self.family(LOG)?;
-        // Single deletions instead of a range: the same keys are written again at once, and readers would have to skip
-        // the range.
+        // Delete keys one by one: they are rewritten at once, and a range tombstone would slow down their readers.
         let mut batch = self.batch();
         for index in removed {
             batch.delete_cf(log, keys::entry(index));
@@ -281,8 +280,8 @@ impl Store for RocksStore {
         let (log, meta) = (self.family(LOG)?, self.family(META)?);
         let mut batch = self.batch();
         if !removed.is_empty() {
-            // The range begins at the first existing entry, not at 0: overlapping ranges would make reads at the start
-            // slow.
+            // Start at the first existing entry, not at 0: overlapping range tombstones would slow down reads at the
+            // start of the log.
             batch.delete_range_cf(log, keys::entry(removed.start), keys::entry(removed.end));
         }
         batch.put_cf(meta, keys::meta(MetaKey::Purged), marker);
@@ -327,7 +326,7 @@ impl Store for RocksStore {
         }
         self.add_state(&mut batch, records, meta)?;
         self.write(batch)?;
-        // Other writes can continue during the sync, which may be of many megabytes.
+        // Unlock first, so that other writes can continue during a sync of many megabytes.
         drop(ordered);
         self.sync()
     }
@@ -381,7 +380,7 @@ impl RocksStore {
         let filled = Self::open_any(dir, incarnation).and_then(|store| fill(&store).map_err(failed));
         if let Err(fault) = filled {
             if matches!(fault, OpenError::Foreign { .. }) {
-                // Nothing was written there.
+                // Leave an unrelated directory as it was: only the note was written to it.
                 _ = fs::remove_file(&note);
             }
             return Err(fault);

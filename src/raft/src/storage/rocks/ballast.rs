@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(ballast.size(), 1 << 20, "the disk has enough space without it");
         fs::create_dir(&database_dir).unwrap();
         let log = File::create(database_dir.join("000007.log")).unwrap();
-        // Sparse, and larger than any disk.
+        // The file is sparse, and larger than any disk.
         log.set_len(1 << 43).unwrap();
         let refusal = ballast.make_room(&database_dir).unwrap_err();
         assert!(matches!(refusal, OpenError::Full { .. }), "{refusal}");

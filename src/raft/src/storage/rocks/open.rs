@@ -33,7 +33,7 @@ pub(super) struct OpenedDataDir {
 /// Opens a data directory, or creates it if it is missing or empty.
 pub(super) fn open(dir: &Path, fresh_incarnation: &str) -> Result<OpenedDataDir, OpenError> {
     let claimed = prepare(dir, fresh_incarnation)?;
-    // After the marker was checked: a directory that is refused is not changed.
+    // Change permissions only after the marker check, so that a refused directory is left untouched.
     private::restrict_to_owner(&[dir]);
     Ballast::of(dir).make_room(&database_dir(dir))?;
     let marker = match claimed.stage {
@@ -49,7 +49,7 @@ pub(super) fn open(dir: &Path, fresh_incarnation: &str) -> Result<OpenedDataDir,
         });
     }
     if marker.synced {
-        // Before the database is opened, because opening removes old logs.
+        // Check the write-ahead logs first, because opening the database removes old ones.
         let synced = SyncedFile::open(dir, &marker.incarnation)?.sequence();
         torn_tail::truncate(dir, &database_dir, &signature::of(&marker.incarnation), synced)?;
         signature::check(dir, &database_dir, &marker.incarnation)?;
@@ -108,7 +108,7 @@ fn create(dir: &Path) -> Result<Marker, OpenError> {
         .and_then(|()| sync_dir(dir))
         .map_err(|error| OpenError::from_io(dir, &error))?;
     let db = open_database(dir, ExpectedDbState::Draft)?;
-    // Read again while the database is locked: another process may have completed it meanwhile.
+    // Read the marker again under the database lock: another process may have finished the creation meanwhile.
     let Some(marker) = Marker::read(dir)? else {
         let reason = "its CFGSERVER file has disappeared".to_owned();
         return Err(OpenError::Failed {

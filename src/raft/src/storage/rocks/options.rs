@@ -35,7 +35,7 @@ pub(super) enum ExpectedDbState {
 pub(super) fn database(expect: ExpectedDbState) -> Result<Options, rocksdb::Error> {
     let complete = expect == ExpectedDbState::Complete;
     let mut options = if complete {
-        // The crate has no setter for this option.
+        // The `rocksdb` crate has no setter for this option.
         Options::default().get_options_from_string("track_and_verify_wals=true")?
     } else {
         Options::default()
@@ -45,7 +45,7 @@ pub(super) fn database(expect: ExpectedDbState) -> Result<Options, rocksdb::Erro
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(complete);
     options.set_recycle_log_file_num(0);
-    // Opening the database needs the same space again.
+    // Keep the write-ahead logs small: opening the database needs as much free space again.
     options.set_max_total_wal_size(16 * MIB as u64);
     options.set_max_background_jobs(2);
     options.set_max_open_files(OPEN_TABLES_MAX.into());

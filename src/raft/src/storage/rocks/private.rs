@@ -18,7 +18,7 @@ const OTHERS: u32 = 0o077;
 
 /// Creates a directory for its owner only. Missing parent directories get the usual mode.
 pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
-    // If the path exists and is no directory, the next call fails.
+    // If the parent exists but is not a directory, `create` below reports the error.
     if let Some(parent) = dir.parent().filter(|parent| !parent.exists()) {
         fs::create_dir_all(parent)?;
     }
@@ -53,7 +53,7 @@ fn close(dir: &Path) -> io::Result<()> {
     let mut closed = close_one(dir);
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        // Symbolic links are skipped: they lead out of the data directory.
+        // Skip symbolic links: they may point outside the data directory.
         if entry.file_type()?.is_file() {
             closed = closed.and(close_one(&entry.path()));
         }
@@ -98,7 +98,7 @@ fn close_new_files(dir: &Path) {
         list.extend(may.to_le_bytes());
         list.extend(NO_ID.to_le_bytes());
     }
-    // After an error the mode of the directory still protects the files.
+    // Errors are ignored: the directory's mode still protects the files.
     _ = setxattr(dir, "system.posix_acl_default", &list, XattrFlags::empty());
 }
 

@@ -62,7 +62,7 @@ fn judge(before: DiskSpace, free: u64, held: u64) -> DiskSpaceDecision {
         _ => DiskSpace::Low,
     };
     let ballast = if free < FULL {
-        // Never grows here: the last start may have needed the whole ballast.
+        // Never grow the ballast on a full disk, even if the last start left it below `FOR_OPENING`.
         held.saturating_sub(STEP).max(FOR_OPENING).min(held)
     } else {
         let whole_mib = |bytes: u64| bytes / MIB * MIB;
@@ -118,7 +118,7 @@ impl Drop for DiskSpaceMonitor {
     fn drop(&mut self) {
         self.running = None;
         let thread = lock(&self.thread).take();
-        // An error means that the thread has panicked: it has ended then as well.
+        // An error means that the thread has panicked, so it has exited anyway.
         _ = thread.map(JoinHandle::join);
     }
 }
@@ -181,7 +181,7 @@ impl DiskMonitorState {
                 "data directory disk is nearly full: free up space before changes are refused"
             );
         }
-        // The next warning comes after there was clearly more space.
+        // Warn again only after free space has recovered to twice the threshold.
         self.warned = soon || (self.warned && free < 2 * WARN_BELOW);
     }
 

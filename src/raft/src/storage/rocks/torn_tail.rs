@@ -31,8 +31,7 @@ pub(super) fn truncate(dir: &Path, database_dir: &Path, signature: &Signature, s
     if look().map_err(failed)?.is_none() {
         return Ok(());
     }
-    // Another process may be running on this directory and writing records, so the lock of the database is needed.
-    // Closing the file releases the lock for RocksDB.
+    // Lock the database: another process may be writing to it. Closing the file releases the lock for RocksDB.
     let lock = OpenOptions::new()
         .write(true)
         .create(true)
@@ -105,7 +104,7 @@ fn find(logs: &[Log], signature: &Signature, synced: u64) -> Option<WalTruncatio
         let behind = BatchesAfterDamage::read(reader, &logs[place + 1..], signature);
         let lost_only_unsynced = match kept {
             Some(kept) => kept >= synced.max(behind.synced) && !behind.unmarked,
-            // The tables may have all synced changes: that is checked after the database is open.
+            // No record precedes the damage. Whether the tables have all synced changes is checked after opening.
             None => behind.batches == 0,
         };
         if !lost_only_unsynced {

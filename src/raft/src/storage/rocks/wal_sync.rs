@@ -87,8 +87,7 @@ impl Drop for WalSync {
     fn drop(&mut self) {
         self.queue = None;
         let Some(thread) = self.thread.take() else { return };
-        // A callback can own the last reference to the store: then this runs on the thread itself, which cannot join
-        // itself.
+        // If a callback owns the last reference to the store, this runs on the sync thread, which cannot join itself.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
             error!(target: "cfgserver::store", "the wal-sync thread has panicked");
         }
@@ -115,7 +114,7 @@ fn run(waiters: &Receiver<Waiter>, failure: &StickyWriteError, sync: &impl Fn() 
             .collect();
         if failure.check().is_ok() {
             let begun = clock.now();
-            // An error is kept, and the whole batch gets it below.
+            // `failure` stores an error, and every waiter of the batch receives it below.
             let _kept = failure.record(sync());
             last_ms = clock.now().since(begun);
         }
