@@ -98,7 +98,7 @@ pub struct Board {
     loads: Mutex<LoadHistory>,
     map: Mutex<MapCache>,
     revision: watch::Sender<Revision>,
-    // One map: a map per group would be mostly empty space, ten thousand times.
+    // Use one map for all groups: ten thousand small maps would be mostly unused capacity.
     sightings: Mutex<BTreeMap<(GroupId, Address), Sighting>>,
     receptions: Mutex<AccessChecks>,
     dirty: Mutex<BTreeSet<GroupId>>,
@@ -282,7 +282,7 @@ impl Board {
 
     /// Makes the probe send INFO to a group's instances immediately.
     pub fn request_info(&self, group: GroupId) {
-        // An error means that there is no receiver, and so no probe.
+        // An error means that no probe is running to receive the request.
         let _ = self.info_requests.send(group);
     }
 

@@ -27,7 +27,7 @@ pub(super) fn put(dir: &Path, name: &str, content: &impl Serialize) -> io::Resul
         fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
     }
     file.write_all(&serde_json::to_vec(content)?)?;
-    // After a power cut, the new name could stand for an empty file.
+    // Sync before the rename, or a power loss could leave an empty file under the new name.
     file.sync_all()?;
     fs::rename(&draft, dir.join(name))
 }

@@ -246,7 +246,7 @@ impl Subscription {
     /// the state.
     pub fn set_filter(&mut self, wanted: EventFilter) {
         if self.wanted != wanted {
-            // The lock keeps this from happening between the events and their state.
+            // Take the hub's lock, so that the filter cannot change between queueing events and publishing their state.
             let _queues = self.shared.lock();
             self.queue.set_filter(wanted);
             self.wanted = wanted;

@@ -100,7 +100,7 @@ impl LostWritesFolder {
             let next = parts.blocking_recv();
             part = next.ok_or_else(|| io::Error::other("the lost writes were not read completely"))?;
         }
-        // Not synced: the instance waits, and a power cut on this node as well would have to come within seconds.
+        // Skip fsync: the instance is waiting, and only a power loss on this node within seconds would lose the file.
         Ok(())
     }
 
@@ -111,7 +111,7 @@ impl LostWritesFolder {
             let entry = entry?;
             let (path, found) = match entry.metadata() {
                 Ok(found) => (entry.path(), found),
-                // Others are saved at the same time: it has its final name now.
+                // A concurrent save has renamed or deleted this file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
@@ -154,7 +154,7 @@ impl LostWritesFolder {
 impl LostWritesFileWriter {
     /// Waits until everything is written. Returns the file name, or `None` if there was no data.
     pub(super) async fn finish(self) -> io::Result<Option<String>> {
-        // A writer that has ended has an error to report.
+        // Sending fails only if the writer has exited, and its error is returned below.
         _ = self.chunks.send(Bytes::new()).await;
         let written = self.written.await.map_err(io::Error::other)??;
         Ok(written.then_some(self.file))

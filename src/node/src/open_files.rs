@@ -103,7 +103,7 @@ impl FdBudget {
             }
             drop(state);
             tokio::time::sleep(COUNT_EVERY).await;
-            // The sender lives in the board.
+            // The channel cannot close: the board owns the sender.
             _ = revision.changed().await;
         }
     }
@@ -136,8 +136,7 @@ impl FdBudget {
             open_files = self.allowed, instances = fleet.instances,
             "open file limit is too low, accepting fewer connections: raise the limit (ulimit -n)"
         );
-        // A fleet that grows group by group lowers the number each time: the next warning comes when it is a tenth
-        // lower.
+        // Warn again only when the limit is a tenth lower: a growing fleet lowers it with every group.
         self.logged = count - count / 10;
     }
 }

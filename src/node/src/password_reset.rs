@@ -112,7 +112,7 @@ pub fn reset_password(
                 .map_or(Ok(()), |fault| Err(PasswordResetError::Refused(fault)));
         }
         let waited_ms = clock.now().since(asked_at);
-        // Only a request that can still be removed was not taken.
+        // Removing the request succeeds only if no node has picked it up.
         if waited_ms > PICKUP_TIMEOUT_MS && fs::remove_file(dir.join(REQUEST)).is_ok() {
             return Err(PasswordResetError::NotRunning(dir.to_owned()));
         }
@@ -128,7 +128,7 @@ pub async fn serve_requests(node: &Node, dir: &Path) -> Infallible {
     loop {
         clock.sleep_until_tick(REQUEST_POLL_INTERVAL).await;
         let place = dir.to_owned();
-        // On a thread of its own: a disk that hangs must not keep the node from stopping.
+        // Use a blocking thread: a hung disk must not keep the node from stopping.
         let taken = tokio::task::spawn_blocking(move || take::<PasswordResetRequest>(&place, REQUEST)).await;
         let request = match taken {
             Ok(Ok(Some(request))) => request,

@@ -97,7 +97,7 @@ pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
             continue;
         };
         let (saved, at) = (dir.clone(), clock.wall());
-        // On a thread of its own: a disk that hangs must not keep the node from stopping.
+        // Use a blocking thread: a hung disk must not keep the node from stopping.
         let save = move || directory_file::put(&saved, FILE, &SavedProxies { at, proxies });
         let fault = match tokio::task::spawn_blocking(save).await {
             Ok(Err(error)) => Some(error),

@@ -228,7 +228,7 @@ impl Node {
                 ..server_options(config)
             },
         })?;
-        // As the options were given: with --tls-listen alone, the address of the node is that.
+        // Log the addresses as they were configured: with only `--tls-listen`, `config.listen` is the TLS address.
         let plain = (!config.tls.is_required).then_some(config.listen);
         let tls = config.tls.listen.or(config.tls.is_required.then_some(config.listen));
         info!(
@@ -278,7 +278,7 @@ impl Node {
     pub async fn stop(self) {
         let down = async {
             if self.handle.leadership().borrow().is_leader {
-                // An error means that no other node can lead. Then the cluster has no leader until this node returns.
+                // Stop even if no other node takes over: the cluster may then have no leader until this node returns.
                 let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, self.handle.hand_over(None)).await;
             }
             self.server.drain().await;

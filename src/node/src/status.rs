@@ -51,7 +51,7 @@ impl StatusUpdater {
             let contact_left_ms = self.handle.contact_left_ms();
             let cut_off = contact_left_ms == 0;
             let refuses = cut_off && self.policy == ReadPolicy::Contact;
-            // A starting node has no contact yet: the time counts from when it has caught up.
+            // A starting node has had no contact yet, so count the time without contact only once it is ready.
             let since = before.out_of_contact.filter(|_| before.ready);
             let complaints = *lock(&self.board.complaints);
             self.handle.set_problems(complaints);
@@ -66,7 +66,7 @@ impl StatusUpdater {
                 ..raft
             };
             let now = self.clock.now();
-            // After a stall of the process, the probe may not have noticed it yet.
+            // A late wake-up means that the process stalled: update again soon, as the probe may not have noticed yet.
             let is_late = now.since(due) > BUSY_INTERVAL_MS;
             let is_busy = has_new_state || is_late || cut_off || !status.ready || !status.knows_peers();
             due = match is_busy {
@@ -74,7 +74,7 @@ impl StatusUpdater {
                 false => now.next_multiple_of(IDLE_INTERVAL_MS).min(now.plus(contact_left_ms)),
             };
             self.board.set_status(status);
-            // Published after the board is updated, so that subscribers see the new state.
+            // Publish after updating the board, so that subscribers see the new status.
             self.publish_peer_changes(&before.peers);
             tokio::select! {
                 biased;
@@ -92,7 +92,7 @@ impl StatusUpdater {
         for peer in &self.board.status().peers {
             let known = before.iter().find(|known| known.id == peer.id);
             let was_down = known.is_some_and(|known| known.down);
-            // A node without any contact may not have been started yet.
+            // Do not report a peer that was never reached as down: it may not have been started yet.
             let had_contact = peer.contact_ms.is_some();
             let had_contact_before = known.is_some_and(|known| known.contact_ms.is_some());
             match (was_down, peer.down) {

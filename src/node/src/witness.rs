@@ -22,7 +22,7 @@ pub(super) async fn report_unreachable_primaries(board: Arc<Board>, handle: Raft
         clock.sleep_until_tick(REPORT_INTERVAL).await;
         let state = board.state();
         let is_seen = |name| lock(&board.redis_clusters).snapshot(name).is_some();
-        // A report without a Redis Cluster would say that all its primaries answer.
+        // Wait until every Redis Cluster was observed: omitting one would report all its primaries as reachable.
         let mut clusters = state.redis_clusters().peekable();
         if clusters.peek().is_none() || !clusters.all(|cluster| is_seen(&cluster.name)) {
             continue;

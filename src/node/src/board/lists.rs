@@ -60,7 +60,7 @@ impl CachedLists {
         if age_ms_max == Self::AGE_MS_MAX || now.since(asked_at) > PRERENDER_IDLE_MS_MAX {
             return false;
         }
-        // Locked while they are made.
+        // A held lock means that the metrics are being rendered already.
         let Ok(shelf) = self.metrics.0.try_lock() else {
             return false;
         };
@@ -124,7 +124,7 @@ impl<K: PartialEq, T: Clone> ListCache<K, T> {
         make: impl FnOnce() -> T,
     ) -> T {
         let mut shelf = lock(&self.0);
-        // Read before the list is encoded: a verdict that changes meanwhile may be in the list or not.
+        // Read the counter before encoding, so that a verdict that changes meanwhile invalidates the cached list.
         let verdicts = verdicts.load(Ordering::Acquire);
         let revision = view.state.revision();
         let good = |kept: &CachedList<T>| {

@@ -99,7 +99,7 @@ fn ask(
         if sent.is_err() {
             return Err(WriteError::Refused("too many failovers are being asked for".to_owned()));
         }
-        // Dropped unanswered: leadership was lost with the proposal under way.
+        // A dropped sender means that leadership was lost during the proposal, so its outcome is unknown.
         replied.await.unwrap_or(Err(WriteError::Unknown))
     })
 }
@@ -168,7 +168,7 @@ impl LeaderApi for LeaderRequestHandler {
 
     fn resumed(&self, group: GroupId) {
         if let Some(group) = self.shared.board.state().group(group) {
-            // No client waits for the reply. Without room for the request, the move is tried again later.
+            // No client waits for the reply. If the queue is full, the move is retried later.
             drop(self.ask(group.name.clone(), OperatorRequestKind::Resume, None));
         }
     }

@@ -72,7 +72,7 @@ impl AccessCheckSchedule {
             self.secretive.remove(place);
         }
         for (place, group) in wanted {
-            // A restarted process may lack users that were never persisted.
+            // Check again after a restart too: the new process may lack users that were never persisted.
             let checked = |group: &Group| {
                 let process = group.members.get(&place.1).map(|member| member.run_id.clone());
                 (process, InstanceConnectInfo::new(place.1, &group.config))
@@ -166,7 +166,7 @@ pub(super) async fn run(shared: Arc<LeaderState>) {
 }
 
 fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, told): AccessCheckOutcome) {
-    // The instance was removed, or checked with another login.
+    // Discard the result if the instance was removed or its credentials changed during the check.
     if rounds.target(&place).as_ref() != Some(&target) {
         return;
     }
@@ -185,7 +185,7 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
                 rounds.reschedule(place, now.plus(RETRY_MS));
             }
         }
-        // Earlier results stay. The probe reports why the instance does not answer.
+        // Keep the earlier results. The probe reports why the instance does not answer.
         Ok(None) | Err(_) => rounds.reschedule(place, shared.clock.now().plus(RETRY_MS)),
     }
 }

@@ -84,7 +84,8 @@ pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteR
                 warn!(target: "cfgserver::control", %group, %rejection, ?command, "proposal rejected");
             }
         },
-        // Without a majority that is so for every group, ten times a second; the silent nodes are logged.
+        // Log at debug level only: without a majority, this happens ten times a second for every group, and the
+        // unreachable nodes are logged anyway.
         Err(error @ WriteError::NoLeader) => {
             debug!(target: "cfgserver::control", %group, %error, ?command, "proposal failed");
         }
@@ -124,7 +125,7 @@ pub(super) fn plan(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
             FailoverKind::Operator => SelectionPurpose::Planned,
             FailoverKind::Coordinated => SelectionPurpose::Coordinated,
             FailoverKind::Automatic => SelectionPurpose::Outage,
-            // Chosen by INFO after a moment that only the planner knows.
+            // This selection cannot be repeated here: it uses INFO from after a time that only the planner knows.
             FailoverKind::Emptied => continue,
         };
         for (address, reason) in select(input, planned.planner_state, purpose, planned.now).ineligible {

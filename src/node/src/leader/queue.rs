@@ -41,7 +41,7 @@ impl<T: Send + 'static> LeaderRequestQueue<T> {
             if sent.is_err() {
                 return Err(WriteError::Refused(full.to_owned()));
             }
-            // Dropped unanswered: the node stops.
+            // A dropped sender means that the node is stopping.
             replied.await.unwrap_or(Err(WriteError::Unknown))
         })
     }

@@ -119,7 +119,7 @@ pub(super) async fn answer_queries(
     };
     let ask_all = async move {
         while let Some((pattern, reply)) = wanted.recv().await {
-            // Its client may have given up.
+            // Skip the survey if its client has given up.
             if !reply.is_closed() {
                 let survey = conversations::survey_settings(shared.as_ref(), &pattern).await;
                 _ = reply.send(WriteReply::document(&survey));

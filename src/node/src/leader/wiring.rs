@@ -208,7 +208,7 @@ impl OrderLinks for RedisLinks {
         );
         let node = self.board.as_ref().map_or(0, |board| board.status().id);
         Box::pin(async move {
-            // Without a turn it is tried all the same.
+            // If no reader slot becomes free in time, read without one.
             let _turn = tokio::time::timeout(diverged_writes::READER_SLOT_TIMEOUT, readers.acquire()).await;
             diverged_writes::read(leaver, target, primary, folder.as_ref(), node).await
         })

@@ -64,7 +64,7 @@ impl Connection {
             ProbeRequest::Info => link.queue(&request(["INFO"])),
             ProbeRequest::Name => link.queue(&request(["CLIENT", "SETNAME", name])),
             ProbeRequest::Sentinels => link.queue(&request(["PUBSUB", "NUMSUB", HELLO_CHANNEL])),
-            // Where many clients subscribe the list is long: only Sentinels are kept of it.
+            // Keep only the Sentinels while reading: the list is long on an instance with many subscribers.
             ProbeRequest::SentinelList => link.queue_list(&request(["CLIENT", "LIST", "TYPE", "pubsub"]), is_sentinel),
             ProbeRequest::SavePoints => link.queue(&request(["CONFIG", "GET", "save"])),
             ProbeRequest::Dir => link.queue(&request(["CONFIG", "GET", "dir"])),
@@ -86,7 +86,7 @@ impl Connection {
             return;
         };
         let lent = LinkGuard::mutex(&link).clone();
-        // If the order has given up in this moment, the link is dropped here, and is back at once.
+        // If the order has just given up, `lend` drops the link, which returns it at once.
         lender.lend(address, link);
         *self = Self::Pending(Box::pin(async move {
             let back = tokio::time::timeout(LOAN_TIMEOUT, lent.lock_owned()).await;

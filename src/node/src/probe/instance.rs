@@ -40,7 +40,7 @@ impl InstanceProbeTask {
             () = stop.cancelled() => return,
             () = clock.sleep_until(start_at) => {}
         }
-        // Kept from turn to turn, like the sleep: most of them change nothing about it.
+        // Reuse this future and the sleep across iterations: most turns change neither.
         let mut next = pin!(next_context(context.subscribe()));
         let mut instance = Self::new(shared, context, address);
         let mut sleeps_until = instance.turn(ProbeEvent::Time);
@@ -49,7 +49,7 @@ impl InstanceProbeTask {
             let [a, b] = &mut instance.connections;
             let wake = tokio::select! {
                 biased;
-                // Answers before the clock: what has arrived counts before silence is judged.
+                // Poll replies before the timer, so that a reply that has already arrived is not judged as silence.
                 news = a.next_event() => instance.take(ConnectionSlot::A, news),
                 news = b.next_event() => instance.take(ConnectionSlot::B, news),
                 contexts = &mut next => {
@@ -61,7 +61,7 @@ impl InstanceProbeTask {
                     instance.turn(ProbeEvent::Context(context))
                 }
                 () = &mut sleep => {
-                    // Over: the next one is another, whenever it ends.
+                    // Force a new sleep even for the same deadline: this one has completed.
                     sleeps_until = Instant::default();
                     instance.turn(ProbeEvent::Time)
                 }
@@ -99,7 +99,7 @@ impl InstanceProbeTask {
 
     /// Advances the probe by one step and executes its actions. Returns when the next step is due.
     fn turn(&mut self, happening: ProbeEvent<'_>) -> Instant {
-        // All probes run on one thread and share the list, so that a PING allocates nothing.
+        // All probes run on one thread and share the action list, so that a PING allocates nothing.
         let mut actions = std::mem::take(&mut *lock(&self.shared.actions));
         let address = self.probe.address();
         let wake = self
@@ -178,7 +178,7 @@ impl InstanceProbeTask {
 }
 
 async fn next_context(mut contexts: watch::Receiver<GroupContext>) -> watch::Receiver<GroupContext> {
-    // Its sender is the task's own: it is there as long as the task.
+    // The channel cannot close: the probe task owns a reference to the sender.
     _ = contexts.changed().await;
     contexts
 }

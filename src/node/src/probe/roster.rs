@@ -85,7 +85,7 @@ impl Roster {
                 RosterChange::Move(group, moves) => {
                     let seen = self.shared.board.sightings(group);
                     if let Some(watched) = self.groups.get(&group) {
-                        // The probes are woken once the context has the new addresses.
+                        // Do not wake the probes yet: the `Update` that follows does, with the new addresses.
                         watched.context.send_if_modified(|context| {
                             context.transfer_sightings(&moves, &seen);
                             false
@@ -94,7 +94,7 @@ impl Roster {
                 }
                 RosterChange::Stop(group, address) => {
                     let watched = self.groups.get_mut(&group);
-                    // The change of the context that follows wakes the task.
+                    // The context update that follows wakes the task, which then sees the cancellation.
                     if let Some(stop) = watched.and_then(|watched| watched.members.remove(&address)) {
                         stop.cancel();
                     }

@@ -33,7 +33,7 @@ pub(super) fn start(words: &CommandLine) -> Result<Child, ScriptSpawnError> {
 
 pub(super) fn kill(process: u32) {
     if let Some(group) = i32::try_from(process).ok().and_then(Pid::from_raw) {
-        // An error means that it has ended already.
+        // An error means that the script has already exited.
         _ = kill_process_group(group, Signal::KILL);
     }
 }

@@ -169,7 +169,7 @@ impl RunLoop {
             return;
         };
         let leads = self.leads_since.is_some();
-        // Earlier events belong to the leader before: it has run their scripts.
+        // The previous leader has run the scripts for events from before this node took over.
         let own = self
             .leads_since
             .is_some_and(|since| event.revision.is_none_or(|revision| revision > since));
@@ -188,7 +188,7 @@ impl RunLoop {
 
     fn add(&mut self, words: CommandLine) {
         if self.parts.board.state().is_observe_only() {
-            // The cluster that acts runs its own.
+            // The cluster that manages the instances runs its own scripts.
             return;
         }
         if self.parts.policy == ScriptPolicy::Never {

@@ -69,7 +69,7 @@ impl CloseSignal {
     fn poll_raised(&self, flags: u8, context: &Context<'_>) -> Poll<()> {
         if !self.has(flags) {
             self.waiter.register(context.waker());
-            // A flag that was raised between the check and the registration woke no task.
+            // Check again: a flag raised between the first check and the registration woke no task.
             if !self.has(flags) {
                 return Poll::Pending;
             }

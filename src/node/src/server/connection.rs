@@ -278,7 +278,7 @@ impl Connection {
         while self.requests.len() < STEP_REQUESTS_MAX && self.reads_requests() {
             let last = self.requests.back();
             if last.is_some_and(|last| self.is_from_peer(last) || (is_restricted && is_auth(last))) {
-                // What follows has other limits: those of the peer transport, or of a client that has logged in.
+                // Stop parsing: the next requests have other limits, those of a peer or of an authenticated client.
                 return;
             }
             match self.input.next(now) {
@@ -371,7 +371,7 @@ impl Connection {
     fn carry_out(&mut self, request: &Request, view: &View<'_>) {
         self.shared.counters.command();
         if request.name().eq_ignore_ascii_case(b"CLIENT") {
-            // CLIENT LIST shows this connection as well.
+            // Update this connection's own row first, because CLIENT LIST shows it too.
             self.update_listing();
         }
         if is_http(request) {
@@ -457,8 +457,7 @@ impl Connection {
             ClientConnectionPhase::Flushing if self.output.is_empty() => AfterConnectionStep::Close,
             ClientConnectionPhase::Flushing => AfterConnectionStep::Wait,
             _ if self.can_answer() && self.has_more() => AfterConnectionStep::Step,
-            // The reply to a write found the output full. It has room now, and perhaps no other event wakes this
-            // connection.
+            // A full output buffer delayed a write's reply. Send it now: nothing else might wake this connection.
             _ if self.has_room() && self.revision_before_reply().is_some() => AfterConnectionStep::Step,
             _ => AfterConnectionStep::Wait,
         }
@@ -560,7 +559,7 @@ impl Connection {
                 "connection closed: clients without a password have used up their memory"
             );
         }
-        // After a partly sent reply, the error would be taken for its rest.
+        // Send the error only if no reply is partly sent: the client would parse it as the rest of that reply.
         if self.output.is_empty() {
             self.put(&Reply::error(errors::BUFFERS_FULL));
             _ = self.output.send(stream, &self.shared);
@@ -638,7 +637,7 @@ impl Connection {
             self.shared.prefix_warnings.warn(self.session.peer(), &short, &long);
         }
         if let Some(report) = self.session.take_legacy_proxy_report(state) {
-            // The former entry goes first: it has the same number.
+            // Drop the old entry first: it has the same id, so dropping it later would unregister the new one.
             self.proxy = None;
             self.proxy = Some(ConnectedProxy::register(
                 &self.shared.board,
@@ -764,8 +763,7 @@ impl Connection {
     async fn wait(&mut self, stream: &Stream) -> io::Result<ConnectionWakeup> {
         let open = self.phase == ClientConnectionPhase::Open;
         let room = self.has_room();
-        // While a request is held the socket is read, to notice a client that disconnects; but at most one more
-        // request.
+        // Keep reading while a request is delayed, to notice a disconnect, but stop after one more request.
         let held = self.hold.is_some() && self.requests.len() == 1 && self.input.is_exhausted();
         let reading = open && room && self.write.is_none() && (held || !self.has_more());
         let incomplete_since = self.input.incomplete_since().filter(|_| reading);
@@ -783,7 +781,7 @@ impl Connection {
         let sends_events = room && self.write.as_ref().is_none_or(|write| write.held_event.is_none());
         let close_signal = self.registration.close_signal();
         if reading && has_received && deadline.is_none() && self.is_idle() {
-            // This path runs tens of thousands of times a second: it polls only what can happen to an idle connection.
+            // Poll only what can wake an idle connection: this path runs tens of thousands of times a second.
             let subscription = self.subscription.as_ref();
             return poll_fn(|context| {
                 if let Poll::Ready(reason) = close_signal.poll_reason(context) {
@@ -817,7 +815,7 @@ impl Connection {
             () = close_signal.killed(), if self.phase != ClientConnectionPhase::Closed => Ok(ConnectionWakeup::Killed),
             () = close_signal.draining(), if open && has_received => Ok(ConnectionWakeup::Draining),
             ready = stream.readable(), if reading => ready.map(|()| ConnectionWakeup::Readable),
-            // After `readable`: a first request that has already arrived is answered, and the connection is not reset.
+            // Poll this after `readable`, so that a first request that has already arrived gets a reply, not a reset.
             () = close_signal.draining(), if open => Ok(ConnectionWakeup::Draining),
             ready = stream.writable(), if !self.output.is_empty() || stream.has_unsent() => ready.map(|()| ConnectionWakeup::Writable),
             () = events(&mut self.subscription, sends_events) => Ok(ConnectionWakeup::Events),
@@ -850,7 +848,7 @@ impl Connection {
                 }
                 SocketReadResult::End => self.phase = ClientConnectionPhase::Finishing(None),
             },
-            // The next step sends and delivers.
+            // The next step sends the output and delivers the events.
             ConnectionWakeup::Writable | ConnectionWakeup::Events | ConnectionWakeup::Resumed => {}
             ConnectionWakeup::Killed | ConnectionWakeup::CloseTimeout => self.phase = ClientConnectionPhase::Closed,
             ConnectionWakeup::Written(reply) => self.written(reply),

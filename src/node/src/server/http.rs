@@ -47,7 +47,7 @@ pub(super) async fn serve(stream: Stream, slot: Slot, shared: Arc<ServerState>) 
 async fn serve_requests(stream: &Stream, shared: &Arc<ServerState>) -> io::Result<()> {
     let stopping = shared.tasks.stopping();
     let mut input = BytesMut::new();
-    // The first request is due at once, and before it the TLS handshake.
+    // The TLS handshake and the first request must follow promptly, so they do not get the long idle timeout.
     let mut idle = TRANSFER_TIMEOUT;
     loop {
         let received = tokio::select! {
@@ -164,7 +164,7 @@ fn refusal_of_other_sites(
         return None;
     }
     let refusal = HttpResponse::rebindable_host(&request.target);
-    // A browser behind a reverse proxy sends its password only when it is asked to.
+    // If users exist, add a challenge: a browser behind a reverse proxy sends its password only when asked.
     if shared.with_view(|view| view.state.users().is_empty()) {
         Some(refusal)
     } else {

@@ -31,7 +31,7 @@ pub(super) async fn accept(listener: Listener, service: Service, shared: Arc<Ser
     let pulse = Pulse::new("listener", shared.clock);
     loop {
         match pulse.beat_during(listener.accept()).await {
-            // Reset at once: for the proxy that is a refused connect.
+            // Reset the connection at once: the proxy treats that like a refused connect.
             Ok((stream, client)) if is_refused(client.ip(), service, &shared) => _ = stream.reset_on_drop(),
             Ok((stream, _)) => {
                 failures = 0;

@@ -76,7 +76,7 @@ async fn first_request(stream: &Stream, input: &mut Input, slot: &Slot, shared: 
     let limit = Duration::from_millis(shared.options.over_limit_timeout_ms);
     let stopping = shared.tasks.stopping();
     tokio::select! {
-        // The request first: one that has arrived is answered, even if the wait ends at the same time.
+        // Poll the request first, so that one that has arrived is answered even if the wait ends at the same time.
         biased;
         first = read_request(stream, input, shared) => first.unwrap_or(FirstRequestOutcome::Disconnected),
         () = tokio::time::sleep(limit) => FirstRequestOutcome::Silence,

@@ -120,7 +120,7 @@ impl ConnectionRegistry {
         let mut inner = self.lock();
         let killed: Vec<_> = ids.iter().filter_map(|id| inner.close_signals.remove(id)).collect();
         for id in ids {
-            // At once, so that a CLIENT LIST right after CLIENT KILL does not show the connection.
+            // Remove the row now, so that a CLIENT LIST right after CLIENT KILL does not show the connection.
             inner.rows.remove(id);
         }
         drop(inner);

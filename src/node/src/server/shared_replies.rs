@@ -35,7 +35,7 @@ impl SharedReplies {
         let (known, asked_at) = now();
         let shelf = {
             let mut shelves = lock(&self.0);
-            // Nobody waits for them: the next client needs a new one.
+            // Drop the slots that no client waits on: their replies are too old for the next client.
             shelves.retain(|_, shelf| Arc::strong_count(shelf) > 1);
             shelves.entry(audience).or_default().clone()
         };

@@ -81,6 +81,6 @@ async fn linger(stream: &Stream) {
             }
         }
     };
-    // A client that still sends after this time does not wait for a reply.
+    // A client that is still sending after the timeout is not waiting for a reply.
     let _ = tokio::time::timeout(LINGER, rest).await;
 }

@@ -26,7 +26,7 @@ impl ServerState {
     /// Keeps the metrics of a large fleet pre-rendered while they are being scraped.
     pub(super) async fn prerender_metrics(self: Arc<Self>) {
         let lists = &self.board.lists;
-        // Readers come back soon after a restart.
+        // Assume a recent scrape: scrapers return soon after a restart.
         lists.record_metrics_read(self.clock.now());
         loop {
             self.clock.sleep_until_tick(PREPARE_EVERY).await;

@@ -61,13 +61,13 @@ impl ServerState {
     async fn complete(self: &Arc<Self>, session: &mut Session, reply: Reply, whole: DocumentKind) -> Reply {
         match whole {
             DocumentKind::Fleet => self.add_rest(session, reply, |_: &mut FleetStatus| {}).await,
-            // The leader adds problems of pools, also of those that are left out.
+            // Truncate last: the leader's data adds problems of pools, including pools whose rows are left out.
             DocumentKind::FirstRows(rows) => {
                 let shorten = move |status: &mut FleetStatus| status.truncate(rows);
                 self.add_rest(session, reply, shorten).await
             }
             DocumentKind::Group => self.add_rest(session, reply, |_: &mut NamedStatus| {}).await,
-            // The reason is the same, and this one asks for no login.
+            // The cause is the same, but this error maps to HTTP 403, so a browser shows no login prompt.
             DocumentKind::Drain if reply == Reply::error(errors::PROTECTED) => {
                 Reply::error(errors::PLANNED_WORK_NEEDS_USER)
             }
@@ -88,7 +88,7 @@ impl ServerState {
     {
         let Reply::Bulk(text) = reply else { return reply };
         let unchanged = Reply::Bulk(text.clone());
-        // With thousands of groups, the documents take long to read and to write.
+        // Parse on the survey thread: with thousands of groups, parsing and serialising a document is slow.
         let read = async move { serde_json::from_slice::<T>(&text).ok() };
         let Some(Some(mut document)) = self.surveys.run(&self.tasks, "survey", read).await else {
             return unchanged;
