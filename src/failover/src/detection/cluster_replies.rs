@@ -184,7 +184,7 @@ pub fn parse_cluster_settings(replies: &[Reply]) -> ClusterSettings {
 pub fn connection_ages(reply: &Reply) -> Option<(DurationMs, DurationMs)> {
     let words = reply.as_text()?.split_ascii_whitespace();
     let ages = words.filter_map(|word| word.strip_prefix("age=")?.parse::<u64>().ok());
-    // Whole seconds by the wall clock: up to one too many.
+    // Redis counts the age in whole wall-clock seconds, so it can be up to one second too high.
     let ages = ages.map(|seconds| seconds.saturating_sub(1).saturating_mul(1_000));
     ages.clone().min().zip(ages.max())
 }

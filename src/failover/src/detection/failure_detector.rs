@@ -194,7 +194,7 @@ impl DetectorRules {
             (Role::Primary, ProbeLevel::Sparse) => return bounded(2 * share_ms),
             _ => return bounded(share_ms),
         };
-        // A ceiling below a second is an operator's setting, and holds at every probe level.
+        // A maximum interval below one second was set by an operator, and applies at every probe level.
         if slowest < PERIOD_MAX_MS { slowest } else { rarely_ms }
     }
 }
@@ -299,7 +299,7 @@ impl FailureDetector {
     pub fn on_info(&mut self, info: &InstanceInfo, now: Instant) -> InfoChanges {
         self.refused = None;
         let restarted = |(run_id, uptime_s): &(RunId, u64)| {
-            // A substitute for a run id may stay the same after a restart; the uptime does not.
+            // A substitute run id may stay the same after a restart, so a lower uptime counts as a restart too.
             let younger = !run_id.is_real() && info.uptime_s < *uptime_s;
             *run_id != info.run_id || younger
         };

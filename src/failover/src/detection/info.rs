@@ -202,17 +202,17 @@ impl RawInfoFields {
         let run_id = self.run_id.clone().or_else(substitute).ok_or(InfoError::NoRunId)?;
         let role = self.role.ok_or(InfoError::NoRole)?;
         let replid2 = self.replid2;
-        // An active replica has a replication id of its own, which does not show whose data it has.
+        // A KeyDB active replica has its own replication id, which does not show whose data it has.
         let replid = self.replid.filter(|_| !self.takes_writes);
         let loaded = match (self.keys_loaded, self.unsaved_changes) {
             _ if self.has_log != Some(false) => LoadedKeys::Unknown,
-            // Those that had expired were there as well.
+            // Keys that expired during loading were in the snapshot too.
             (Some(keys), _) => LoadedKeys::Snapshot(keys.saturating_add(self.keys_expired)),
             (None, Some(changes)) => LoadedKeys::AtLeast(self.keys.saturating_sub(changes)),
             (None, None) => LoadedKeys::Unknown,
         };
         let aof = match (self.has_log, self.aof_base_size, self.keys_loaded) {
-            // With keys from a snapshot, the file was turned on at runtime.
+            // If keys were loaded from a snapshot, the AOF was enabled at runtime and is not a new, empty one.
             (Some(true), Some(0), None | Some(0)) => AofState::Created,
             (Some(true), ..) => AofState::InUse,
             _ => AofState::Off,

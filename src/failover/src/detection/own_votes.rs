@@ -41,7 +41,7 @@ impl Voter {
             }
             None => {
                 self.votes.remove(&group);
-                // Only a whole report removes a vote from the leader's table.
+                // Only a full report removes a vote from the leader's table.
                 self.whole = true;
             }
         }

@@ -96,8 +96,8 @@ impl ProbeLevels {
 /// per group.
 fn watches(node: NodeId, leader: NodeId, electorate: &[NodeId], (group, quorum): (GroupId, u32)) -> bool {
     let majority = electorate.len() / 2 + 1;
-    // The leader is one of them, unless it is being removed. `wanted` is at least a majority: the nodes that probe
-    // seldom are a minority, and their old Up votes cannot outweigh new Down votes.
+    // The leader is a close prober too, unless it is being removed. At least a majority probes closely, so that old Up
+    // votes of the other nodes cannot outweigh new Down votes.
     let wanted = (quorum as usize).saturating_add(1).max(majority);
     let others = wanted - usize::from(electorate.contains(&leader));
     let rank = rank(node, group);

@@ -41,7 +41,7 @@ pub fn parse_migrations(reply: &Reply) -> Vec<AtomicMigration> {
         let text = |names: [&str; 2]| names.into_iter().find_map(|name| one.value(name)?.as_text());
         let number = |name| one.value(name).and_then(reply_as_u64);
         let (state, operation) = (one.value("state")?.as_text()?, one.value("operation")?.as_text()?);
-        // Redis begins a failed import again by itself.
+        // Redis retries a failed import automatically, so that import still counts as running.
         let is_import = operation == "import";
         let ranges = text(["slots", "slot_ranges"])?.split_ascii_whitespace();
         let migration = AtomicMigration {

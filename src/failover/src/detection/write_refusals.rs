@@ -148,8 +148,8 @@ impl RefusalInfo {
     fn memory(&self, was_refused: bool, is_refused: bool) -> Option<WriteRefusal> {
         let used = self.used.saturating_sub(self.uncounted);
         let is_full = self.never_evicts && self.limit > 0 && used > self.limit;
-        // What does not fit is refused below the limit too. A cache evicts keys for it, while it has enough: the replication backlog
-        // counts, and may be larger than the limit.
+        // Redis also rejects a write that does not fit below the limit. A cache normally evicts keys to make room, so
+        // it counts only while rejections continue: its replication backlog alone may exceed the limit.
         let refuses = if self.evicts_any_key { is_refused } else { was_refused };
         let has_refused = refuses && is_near(used, self.limit);
         let limit = self.limit;

@@ -78,14 +78,15 @@ pub(super) fn primary_as_replica(builder: &PlanBuilder<'_>) -> Option<Arc<Instan
 /// Detects the one member that an operator has promoted since the primary was lost, and returns the command to adopt it.
 pub(super) fn promoted_by_hand(builder: &PlanBuilder<'_>) -> Option<Command> {
     let group = builder.group;
-    // The primary may not be fenced, and only `ALLOW-OLD-DATA` waives that.
+    // With confirmed writes, the old primary may not be fenced, and only `ALLOW-OLD-DATA` waives that check.
     if group.manages_minimum() {
         return None;
     }
     let served_at = builder.sighting(group.primary)?.continuity.served_at;
     let is_promoted = |(address, member): &(&Address, &Member)| {
         let promoted_at = builder.sighting(**address).and_then(|seen| seen.continuity.promoted_at);
-        // The order of an aborted failover may have taken effect late, and failovers stay in their region.
+        // The promotion is not an operator's if it may be the delayed order of an aborted failover. A member in another
+        // region is not adopted either, because failovers stay in their region.
         let may_be_ordered = group
             .given_up
             .get(*address)

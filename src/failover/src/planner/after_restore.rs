@@ -40,14 +40,14 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     if !builder.group.unproven {
         return None;
     }
-    // Whoever is away may have the last data.
+    // Wait for every member: an unreachable one may have the newest data.
     let members = with_data(builder)?;
     let (masters, copies): (Vec<_>, Vec<_>) = members.into_iter().partition(|(_, _, info)| info.role == Role::Primary);
     let best = best_copy(builder, &copies);
     match (masters.as_slice(), best) {
         ([], Some(best)) => accept(builder, &best, None),
         ([master], Some(best)) if is_back_with_less(&master.2, &best.2) => {
-            // One that has only what clients have written since is not recorded, and so not overwritten.
+            // A master that started empty has only new writes. Leave it unrecorded, or it would be overwritten.
             accept(builder, &best, Some(master).filter(|_| !master.2.loaded_nothing()))
         }
         ([(address, member, master)], _) => {

@@ -50,7 +50,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         }
     }
     if builder.group.bridges.iter().any(|bridge| is_away(builder, *bridge)) {
-        // Another one may take over when it has been back for long enough.
+        // Wake up when a returned replica has been back for long enough to replace the unavailable bridge.
         let replicas = builder.group.replicas().map(|(address, _)| *address);
         let back = replicas.filter(|one| builder.sees_up(*one) && back_for(builder, *one) < AWAY_MS);
         let settled = back.filter_map(|one| Some(builder.state.came_back_at(one)?.plus(AWAY_MS)));
@@ -67,7 +67,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
             DesiredSource::Primary | DesiredSource::Keeper(_) => None,
         })
         .collect();
-    // One after the other: each may have to copy everything.
+    // Repoint one replica at a time, because each may need a full resync.
     for (address, bridge) in abroad {
         if lead(builder, address, bridge) == BridgeAttachment::InProgress {
             return;
@@ -83,7 +83,7 @@ fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
     if home.is_empty() {
         return BTreeSet::new();
     }
-    // It may ask for more replicas than would follow it then.
+    // Chained replicas do not count towards `min-replicas-to-write`, so bridges could make the primary refuse writes.
     if group.counts_replicas(builder.info(group.primary).as_ref().map(|(info, _)| &**info)) {
         return BTreeSet::new();
     }
@@ -118,7 +118,7 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
         };
         replicas.iter().filter(follows).count()
     };
-    // After a cut all of them come back, one after the other: the present bridge gets the time for that.
+    // After a partition the replicas return one by one, so give the current bridge time to return before replacing it.
     let is_just_back = |one: &Address| present.is_some() && back_for(builder, *one) < AWAY_MS;
     let fit = replicas
         .iter()
@@ -131,7 +131,7 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
             .map(|info| (info.is_streaming(), followers(*one), info.replica_offset));
         (has, std::cmp::Reverse(*one))
     });
-    // Without a bridge each copies the primary itself.
+    // With no eligible successor, drop the bridge if another replica is up: it can replicate from the primary directly.
     let is_left =
         |one: &Address| Some(*one) != present && builder.sees_up(*one) && !is_drained(*one) && !is_just_back(one);
     next.or(present.filter(|_| !replicas.iter().any(is_left)))
@@ -178,7 +178,8 @@ fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]
     let Some((info, _)) = builder.info(address) else {
         return false;
     };
-    // With the bridge, all that copy it are cut off. A former primary that is back follows the present one next.
+    // A replica of the current bridge qualifies even without a link, which it loses when that bridge fails. A returned
+    // former primary qualifies because it is about to be repointed at the current one.
     let is_behind = |followed| followed != address && builder.group.bridges.contains(&followed);
     let is_linked = match info.role {
         Role::Primary => was_primary(builder.group, address),
@@ -243,7 +244,7 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
     if !is_recorded || rests || info.is_syncing_or_loading() || !is_well(builder, bridge) {
         return BridgeAttachment::Settled;
     }
-    // A bridge copies the primary, which may have lost its data, also since the replica was put on hold.
+    // The bridge passes on the primary's data, which may have been lost, even since the replica was put on hold.
     let last = builder.state.orders.get(&address);
     if !may_sync_from_primary(builder, (&info, facts_at), Instant(0)) {
         return match last.is_some_and(|last| last.order == Order::Hold) {
@@ -268,7 +269,7 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
         return BridgeAttachment::InProgress;
     };
     if seen_at.is_some_and(|at| at > facts_at) {
-        // Its link may be up again since.
+        // The probe has newer INFO, so read it again here: the replica's link may be back up.
         if !reading {
             builder.act(Action::ReadInfo(address));
         }

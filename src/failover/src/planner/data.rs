@@ -78,7 +78,7 @@ pub(super) fn grade_data(
         _ if purpose.accepts_old_data() => Ok(grade),
         _ if purpose.has_healthy_primary() => Err(why),
         DataGrade::Unproven => Err(why),
-        // The primary has nothing, so any of the group's keys are more.
+        // The primary is empty, so even stale or partial data is better.
         _ if purpose == SelectionPurpose::Emptied && replica.info.keys > 0 => Ok(grade),
         DataGrade::Stale => Err(why),
         DataGrade::Empty if waiting::do_keys_exist(builder, replica) => Err(why),
@@ -110,14 +110,14 @@ pub(super) fn objection(
         Err(why) if replica.info.keys == 0 || has_former_history(builder, replica) => {
             return Some((DataGrade::Empty, why));
         }
-        // It keeps its data until the copy has arrived, and no primary is sending one.
+        // A replica keeps its data until the RDB has arrived, and no primary is left to send one.
         Err(Ineligible::Resyncing) if !has_primary(builder) && is_ours(builder, replica) => {
             Some((DataGrade::Recent, Ineligible::Resyncing))
         }
         Err(why) => return Some((DataGrade::Unproven, why)),
     };
     let age = freshness::staleness(builder, purpose, replica);
-    // Of equally bad ones the last is reported. Stale data stays stale, however few keys it has.
+    // On a tie, the last objection is reported. Stale data stays stale, however few keys it has.
     let badness = |(grade, _): &(DataGrade, Ineligible)| (*grade == DataGrade::Stale, *grade);
     [missing, age, copy].into_iter().flatten().max_by_key(badness)
 }
@@ -142,8 +142,8 @@ fn check_copy(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Result
         return Err(Ineligible::NothingReceived);
     }
     let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
-    // Without INFO of the primary: this process had keys of its stream, so the stream has deleted them. Dragonfly does not show that it
-    // followed to the end, and may be on record as empty by now.
+    // Without the primary's INFO, a replica that had keys of the same stream and has none now was flushed by that
+    // stream. Dragonfly does not show that it replicated to the end, and may already be recorded as empty.
     let had_keys = member.old.is_none() && (member.non_empty || info.primary_link_down_ms.is_none());
     let is_same_stream = same_replid(info.lineage.as_ref(), builder.group.primary_lineage());
     let was_flushed = builder.info(builder.group.primary).is_none() && had_keys && is_same_stream;
@@ -156,7 +156,7 @@ fn check_copy(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Result
 /// Whether the replica had fully synced and stayed connected. If it has received nothing, it merely lacks the last writes like any other
 /// replica: Redis sends the first ones up to a second after it reports a new replica as online.
 fn replicated_to_the_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
-    // A primary that is back as a replica may have everything itself.
+    // A primary that came back as a replica may still have every write, so this shortcut does not apply.
     let primary = builder.info(builder.group.primary);
     primary.is_none_or(|(primary, _)| primary.role == Role::Primary)
         && freshness::is_complete(builder.group, replica.info)
@@ -196,7 +196,7 @@ fn has_all_written(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
             // Redis before 4 has no replication ids.
             None => info.primary == Some(group.primary),
         };
-        // Without keys it must be past the offset at which the primary had some.
+        // An empty replica must be past the offset at which the primary had keys, or it may simply lack them.
         let has_all = match info.keys == 0 && primary.keys > 0 {
             true => info.offset() > primary.primary_offset.max(InstanceInfo::NO_OFFSET),
             false => info.offset() >= primary.primary_offset,

@@ -34,7 +34,7 @@ pub fn diverged_writes(
         let from = Err("Redis before 4.0 has no history that can be compared");
         return DivergedWrites { from, switch: None };
     };
-    // A primary that was promoted by an earlier version has no fork on record, and still shows it.
+    // A switch by an earlier release has no recorded fork, but the primary's INFO still shows it.
     let last = group.last_promotion();
     let seen = primary.and_then(Fork::of);
     let recorded = group.switches.iter().rev();
@@ -47,13 +47,13 @@ pub fn diverged_writes(
     if let Some((switch, fork)) = forks.clone().find(|(_, fork)| fork.replid == its.replid) {
         return known((switch, fork.clone()));
     }
-    // It was promoted by others, and has a history of its own since.
+    // An externally promoted instance has its own history, which forks from the primary's.
     let promoted = Fork::of(own);
     let primary_id = primary.and_then(|info| Some(&info.lineage.as_ref()?.replid));
     if let Some(promoted) = promoted.clone().filter(|promoted| primary_id == Some(&promoted.replid)) {
         return known((None, promoted));
     }
-    // A snapshot keeps the history of the process that saved it, too.
+    // A restarted former primary reports a fork too, but that comes from its snapshot and does not bound its writes.
     let was_primary = group.switches_from(address).next_back();
     let is_other = |switch: &&Switch| switch.from_run_id.as_ref().is_some_and(|run_id| *run_id != own.run_id);
     if let Some(switch) = was_primary.filter(is_other) {
@@ -68,13 +68,13 @@ pub fn diverged_writes(
         let first = fork.first.min(promoted.first);
         return known((switch, Fork { first, ..promoted }));
     }
-    // The primary was restarted since, and may not show the history that both had.
+    // A member that was in sync forked from the group's history, even if the restarted primary no longer shows it.
     let was_in_sync = group.members.get(&address).is_some_and(|member| member.synced);
     if let Some(promoted) = Fork::of(own).filter(|_| was_in_sync) {
         return known((None, promoted));
     }
     let started = wall.0.saturating_sub(own.uptime_s * 1_000);
-    // A coordinated switch, which left nothing behind, has a fork and no process.
+    // Ignore a coordinated switch, which loses no writes. Its record has a fork but no `from_run_id`.
     let left = last.filter(|switch| switch.from_run_id.is_some() || switch.fork.is_none());
     let left = left.filter(|switch| started + LONG_AGO_MS >= switch.at.0);
     DivergedWrites {
@@ -97,7 +97,8 @@ pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>
     else {
         return Some(fork.clone());
     };
-    // INFO may be from before the promotion. Only the ancestry counts, since the fork is not in the current history.
+    // Ignore INFO from before the promotion. The fork is not in the current history, so only the ancestry matters, and
+    // the end offset is arbitrary.
     let current = primary.filter(|info| same_replid(info.lineage.as_ref(), Some(recorded)));
     let end = ReplicationPosition {
         replid: recorded.replid.clone(),
@@ -105,7 +106,7 @@ pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>
     };
     let missing = match Timelines::of(group, current).compare(&fork.position(), &end) {
         Relation::Related { own, .. } => own,
-        // A later switch accounts for its own loss.
+        // If only switches lie in between, nothing more is missing here: each of them reports its own loss.
         Relation::Unknown => (recorded.replid2.is_some() && was_passed_on(group, fork)).then_some(0)?,
     };
     Some(Fork {
@@ -146,7 +147,7 @@ pub fn surplus_report(
     wall: Timestamp,
 ) -> Option<LostWrites> {
     let (switch, bytes) = surplus_of_replica(group, own, primary)?;
-    // A former primary may restart before it has streamed from its successor.
+    // A former primary may restart before it streams from its successor, so fall back to the history that it left.
     let left = group.last_promotion().filter(|last| last.from == address);
     let streamed = streamed.or(left.and_then(|last| Some(&*last.fork.as_ref()?.replid)));
     if bytes.is_none()
@@ -155,8 +156,8 @@ pub fn surplus_report(
     {
         return None;
     }
-    // The report about a former primary or its keeper covers these writes, and says more. It does not cover a later history, which
-    // ended with a restart.
+    // An existing report on the former primary or its keeper covers these writes in more detail. It does not cover a
+    // later history that ended with a restart.
     let is_known = own
         .lineage
         .as_ref()
@@ -165,9 +166,9 @@ pub fn surplus_report(
     let last = last.map(|last| last.revision);
     let is_covered = group.lost.as_ref().is_some_and(|known| {
         let is_of_former = |switch: &Switch| Some(switch.revision) == known.switch && switch.from == known.instance;
-        // A primary whose writes could not be paused has taken more since it was counted.
+        // An old primary whose writes could not be paused may have accepted more than the report's upper bound.
         let is_exceeded = matches!(known.loss, WriteLoss::Unknown { bytes_max: Some(max), .. } if bytes > Some(max));
-        // A count starts at the fork. A primary that has restarted since may lack earlier writes too.
+        // The report counts from the fork, but a primary that has restarted since may lack earlier writes too.
         let is_before_count = bytes.is_none() && switch.is_some() && matches!(known.loss, WriteLoss::Counted(_));
         known.switch.is_some()
             && !is_exceeded
@@ -200,7 +201,7 @@ fn surplus_of_replica(
     primary: Option<&InstanceInfo>,
 ) -> Option<(Option<Revision>, Option<u64>)> {
     let Some((end, present)) = own.position().zip(group.primary_lineage()) else {
-        // Redis before 4.0 shows no fork: a replica that has not synced since the last switch may have more.
+        // Redis before 4.0 shows no fork, so a replica that has not synced since the last switch may have more.
         let has_synced = |last: &&Switch| own.primary_link_up && own.primary != Some(last.from);
         let left = group.last_promotion().filter(|last| !has_synced(last))?;
         let switch = Some(left.revision);
@@ -211,7 +212,7 @@ fn surplus_of_replica(
     }
     let has_left_it = |switch: &&Switch| switch.fork.as_ref().is_some_and(|fork| fork.replid == end.replid);
     let switch = group.switches.iter().rev().find(has_left_it);
-    // INFO of the primary may be from before its promotion.
+    // Ignore the primary's INFO if it is from before the promotion.
     let seen = primary
         .and_then(InstanceInfo::position)
         .filter(|at| at.replid == present.replid);
@@ -224,9 +225,9 @@ fn surplus_of_replica(
             Relation::Related { own, .. } => Some(own),
             Relation::Unknown => None,
         });
-    // Servers without run ids show no forks at all.
+    // Servers without run ids never show forks, so a missing fork is no sign of lost writes there.
     let may_have_some = own.run_id.is_real();
-    // No write is as short as one PING, but many are as long as two or three.
+    // Tolerate only one PING: no write is that short, but many are as long as two or three PINGs.
     let has_some = bytes.map_or(may_have_some, |bytes| bytes > PING_BYTES);
     let switch = switch.map(|switch| switch.revision);
     has_some.then_some((switch, bytes))
@@ -352,7 +353,7 @@ mod tests {
         let now = primary("first", None, 0);
         let stray = primary("stray", Some("first"), 300);
         assert_eq!(own(vec![], &stray, &now), (Ok(("first".to_owned(), 300)), None));
-        // The group has moved on, too: the earlier fork counts.
+        // The group has switched too, so the earlier of the two forks counts.
         let second = primary("second", Some("first"), 200);
         let switches = vec![switched(5, Some(("first", 200)))];
         assert_eq!(own(switches, &stray, &second), (Ok(("first".to_owned(), 200)), Some(5)));

@@ -99,7 +99,7 @@ impl FleetLookup for State {
         if let Some(other) = self.group_at(address) {
             return (other.id != group).then(|| other.name.clone());
         }
-        // One that joins or has left by plan is no member, whatever a primary lists.
+        // A joining or removed instance is not a member, even if a primary lists it.
         let other = self.group(self.joining_or_left_group(address)?)?;
         Some(other.name.clone())
     }

@@ -73,7 +73,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
             continue;
         }
         if let Some(last) = last {
-            // After a switch, the keeper may not have found the new primary yet, and would pass on a copy of all data.
+            // Do not hurry a replica to the keeper after a switch: the keeper may not have found the new primary yet,
+            // and would pass on a full resync.
             let is_same = last.order == builder.replicaof_order(source, false);
             let is_early = is_recent(last.at, RETRY_MS) && (is_same || !is_left_over);
             if last.answer.is_none() || is_early {
@@ -81,7 +82,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
                 continue;
             }
         }
-        // What a keeper passes on is that of the primary.
+        // A keeper passes on the primary's data, so the same check applies to both sources.
         if may_sync_from_primary(builder, (&info, facts_at), Instant(0)) {
             order_replicaof(builder, (*address, &info.run_id), source, false);
         }

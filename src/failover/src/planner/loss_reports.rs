@@ -92,7 +92,7 @@ pub(super) fn emptied_primary(builder: &PlanBuilder<'_>, updated: Option<&Member
     let stays = updated?.run_id.as_ref() == Some(&suspect.run_id);
     let why = "it restarted without its keys, and no replica could take over";
     let lost = unknown_loss(builder, (builder.group.primary, &suspect.run_id), why);
-    // Redis before 7.0 looks the same when all its keys have expired.
+    // Redis before 7.0 also looks blank when all its keys have expired, so require keys without an expiry.
     let samples = builder.sighting(builder.group.primary).zip(recorded.lineage.as_ref());
     let last = samples.and_then(|(seen, lineage)| seen.offset_history.key_counts(&lineage.replid).last());
     let had_lasting_keys = last.is_some_and(|count| count.keys > count.volatile_keys);

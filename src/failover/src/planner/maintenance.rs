@@ -30,7 +30,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if let Some(left_ms) = builder.group.config.automatic.remaining_ms(builder.input.times.wall) {
         builder.wake_by(builder.now.plus(left_ms.min(CLOCK_READ_AGAIN_MS)));
     }
-    // The loss of the primary's data is recorded once no replica has it any more.
+    // Refresh the replicas' INFO: the primary's data loss is recorded only once no replica has the data.
     if let Some(since) = builder.state.emptied_at() {
         builder.refresh_info_since(since);
     }

@@ -54,7 +54,7 @@ pub fn plan_manual_failover(
     mut options: FailoverOptions,
     now: Instant,
 ) -> Result<Vec<Action>, FailoverRefusal> {
-    // A plain switchover promotes its candidate after a second, with or without the last confirmed writes.
+    // Confirmed writes need a coordinated switchover: a plain one promotes after a second, even if writes are missing.
     options.coordinated |= input.group.manages_minimum() && purpose(input, options) == SelectionPurpose::Planned;
     if options.coordinated {
         check_primary(input, memory, now)?;
@@ -126,8 +126,8 @@ pub fn plan_manual_failover(
 }
 
 fn purpose(input: &PlannerInput<'_>, options: FailoverOptions) -> SelectionPurpose {
-    // Votes below the quorum do not count as an outage here: INFO is not read more often for them, and would be too
-    // old.
+    // Down votes below the quorum do not count as an outage: they do not speed up INFO polling, so the replicas' INFO
+    // would be too old for a forced failover.
     let own = input.sightings.get(&input.group.primary);
     let down = input.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
     match down {
@@ -188,7 +188,7 @@ fn check_primary(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
         return Err(FailoverRefusal::NoGoodPrimary("its own FAILOVER is in progress"));
     }
     if info.primary_offset == 0 && !info.run_id.is_real() {
-        // Dragonfly reports no offset: every replica would seem to have all data.
+        // Dragonfly reports no offset, so every replica would seem to have caught up.
         return Err(FailoverRefusal::NoGoodPrimary(
             "it reports no replication offset: use FAILOVER without COORDINATED",
         ));

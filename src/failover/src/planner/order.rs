@@ -157,7 +157,7 @@ impl fmt::Display for Order {
 fn follows(info: &InstanceInfo, primary: Address, host: Option<&HostName>) -> bool {
     let same_host = |host: &HostName| host.as_str().eq_ignore_ascii_case(&info.primary_host);
     let by_name = host.is_some_and(same_host) && info.primary_port == primary.port;
-    // The primary behind a keeper stands for that in `primary`.
+    // `canonicalize_info` sets `info.primary` to the primary for a replica that is linked to the keeper.
     by_name || info.is_replicaof(primary) || info.primary == Some(primary)
 }
 

@@ -234,14 +234,14 @@ impl<'a> PlanBuilder<'a> {
                 reading: *reading,
             },
             Some(OrderLinkState::Open { facts_at, .. }) => {
-                // The probe notices a restart first: this connection may lead to the former process.
+                // The probe notices a restart first, so this connection may still lead to the old process. Reopen it.
                 if self.probed_since(address, *facts_at, run_id) {
                     self.act(Action::OpenLink(address));
                     return OrderLinkStatus::NotYet;
                 }
                 OrderLinkStatus::OtherProcess
             }
-            // The instance has replied since, so it was restarted.
+            // The instance has replied to a probe since the failure, so it is back: reconnect without a backoff.
             Some(OrderLinkState::Failed { at, .. })
                 if self.sighting(address).is_some_and(|seen| seen.ok_reply_at > *at) =>
             {

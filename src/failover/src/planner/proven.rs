@@ -95,7 +95,8 @@ fn has_replaced(
     primary: Option<&InstanceInfo>,
 ) -> bool {
     let has_replicas = |info| is_followed(builder.group, info);
-    // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
+    // The recorded process can have left a timeline only by promotion, so recorded ids count even if the primary has
+    // since restarted under a new one.
     let group = builder.group;
     let was_primary = info
         .lineage
@@ -129,7 +130,7 @@ fn is_proven(group: &Group, info: &InstanceInfo) -> bool {
         return false;
     };
     let has_its_data = related(info.lineage.as_ref(), member.lineage.as_ref());
-    // Before Redis 7 a restarted master has no id that shows where its data comes from.
+    // Before Redis 7, a restarted master has no id that shows the origin of its data, so any keys have to do.
     let is_restarted = member.run_id.as_ref() != Some(&info.run_id);
     let may_have_it = (is_restarted && info.keys > 0) || !member.non_empty || member.lineage.is_none();
     info.role == Role::Primary && !info.loading && (is_followed(group, info) || has_its_data || may_have_it)

@@ -113,7 +113,7 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
         }
         let updated = member_by_info(builder, *address, member, &info).filter(|updated| updated != member);
         match updated {
-            // INFO from before this node led may be older than the record.
+            // INFO from before this node became the leader may be older than the record.
             Some(_) if at < builder.state.took_over_at => builder.refresh_info_since(builder.state.took_over_at),
             Some(updated) => {
                 changes.insert(*address, updated);
@@ -159,7 +159,7 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
         Identity::Unrelated(why)
             if member.quarantine.is_some() || !may_have_new_id_of_primary(builder, address, info) =>
         {
-            // The run id is not recorded: the process may belong to another group.
+            // Do not record the run id: the process may belong to another group.
             let mut member = member.clone();
             member.quarantine = Some(why);
             if defects::is_on(Mutation::QuarantinedOnRecord) {
@@ -174,10 +174,10 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
     }
     let synced = in_sync(builder.group, info)
         || returned_primary::is_fully_synced_replica(builder, info)
-        // The primary died before this was recorded.
+        // The replica may have synced just before the primary died, too late to be recorded.
         || freshness::is_complete(builder.group, info)
         || (member.synced && kept_its_data(builder, ObservedReplica { address, member, info }));
-    // An unrelated server may have no keys yet, and must not make its paths a member's.
+    // Record file paths only if the instance replicates from the group: an empty server may be unrelated.
     let follows_group = info
         .primary
         .is_some_and(|source| is_source_of(builder.group, builder.input.fleet, source));
@@ -241,7 +241,7 @@ fn priority(member: &Member, info: &InstanceInfo) -> Option<u32> {
 /// Derives the primary's record from INFO that has passed the identity checks.
 fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> Option<Member> {
     let group = builder.group;
-    // A new process that was quarantined has not been compared with the replicas yet.
+    // Only lift the quarantine: the new process must be compared with the replicas before it is recorded.
     if info.role == Role::Primary && member.quarantine.is_some() && member.was_restarted(info) {
         return Some(Member {
             quarantine: None,
@@ -249,7 +249,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
         });
     }
     if info.role == Role::Primary {
-        // Whether another instance has more is decided after the failover that promoted it.
+        // Keep the stale mark until the failover ends: only then is it decided whether another instance has more data.
         let is_open = group.failover.is_some() && member.run_id.as_ref() == Some(&info.run_id);
         let address = group.primary;
         return Some(Member {
@@ -257,8 +257,8 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
             ..as_observed(builder, ObservedReplica { address, member, info }, true)
         });
     }
-    // A primary that was restarted as a replica, and has copied no instance since, may have to be reinstated. Any other
-    // one that reports `role:slave` has the lineage of the instance that it follows.
+    // Record a primary that restarted as a replica only if it has not synced since: it may have to be reinstated. After
+    // a sync it has its source's lineage, which must not become the group's.
     let as_it_was = same_replid(member.lineage.as_ref(), info.lineage.as_ref());
     let copied_nothing = !info.primary_link_up && !info.sync_in_progress;
     let lineage = if as_it_was && copied_nothing {
@@ -268,7 +268,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
     } else {
         return None;
     };
-    // Without keys, it has lost nothing if it has kept its offset or its append-only file.
+    // An empty primary was flushed, and has lost nothing, if it has kept its offset or its AOF.
     let was_flushed = match member.was_restarted(info) {
         true => info.aof == AofState::InUse,
         false => info.offset() != InstanceInfo::NO_OFFSET,
@@ -278,7 +278,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
         lineage: lineage.clone(),
         non_empty: info.keys > 0 || member.non_empty && !was_flushed,
         quarantine: None,
-        // It counts if another instance is the primary before this one is reinstated.
+        // The stale mark matters if another instance becomes the primary before this one is reinstated.
         old: member
             .was_restarted(info)
             .then_some(StaleReason::Restarted)
@@ -305,19 +305,20 @@ pub(super) fn kept_its_data(
     builder: &PlanBuilder<'_>,
     ObservedReplica { address, member, info }: ObservedReplica<'_>,
 ) -> bool {
-    // A primary that restarts without a position draws an id for its first replica, and may die before any node has seen it.
-    // One that is a replica itself passes on whatever it has copied, and a replica that a failover repoints has copied another source.
+    // A sync from the primary's address counts even under an unknown id: a primary that restarts without a position
+    // generates one for its first replica, and may die before any node sees it. It does not count if the primary is a
+    // replica itself, or during a failover: the data may then come from another source.
     let primary = builder.group.primary;
     let seen = builder.info(primary).map(|(primary, _)| primary);
     let is_master = seen.is_none_or(|primary| primary.role == Role::Primary);
-    // While the recorded process runs, a replica without a link and with another id has just been repointed from elsewhere.
+    // While the recorded primary runs, an unlinked replica with another id has just been repointed from elsewhere.
     let is_running = builder.is_connected(primary) && builder.state.suspect_primary.is_none();
     let is_origin = is_master && builder.group.failover.is_none() && (info.primary_link_up || !is_running);
     let has_copied_primary = freshness::has_replicated(info)
         && (info.primary == Some(primary) && is_origin || builder.group.shares_history_with(info));
     // Redis before 4.0 has no replication ids.
     let is_same_process = info.lineage.is_none() && member.run_id.as_ref() == Some(&info.run_id);
-    // A quarantined instance may have copied an unrelated server, and its files do not say whose data they have.
+    // A quarantined instance may have synced from an unrelated server, and its files do not show whose data they hold.
     of_group_lineage(builder.group, member, info)
         || is_same_process
         || defects::is_on(Mutation::SyncedForEver)
@@ -418,7 +419,7 @@ fn discover(builder: &mut PlanBuilder<'_>, changes: &mut BTreeMap<Address, Membe
             continue;
         }
         if at < took_over_at {
-            // An instance that left meanwhile may still be listed.
+            // INFO from before this node became the leader may list an instance that has since been removed.
             return builder.refresh_info_since(took_over_at);
         }
         changes.insert(address, Member::default());

@@ -40,7 +40,7 @@ pub(super) fn stepped_down_primary(builder: &mut PlanBuilder<'_>) -> Option<(Add
 fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Option<(Address, RunId)> {
     let primary = builder.group.primary;
     let (_, since) = builder.state.demoted.filter(|(address, _)| *address == primary)?;
-    // Its verdict is Down for its role alone; its INFO is checked below.
+    // Ignore the verdict: a demoted primary is Down for its role alone. Its INFO is checked below.
     if !builder.is_connected(primary) {
         return None;
     }
@@ -73,7 +73,7 @@ fn has_its_data(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
     let same_process = member.run_id.as_ref() == Some(&info.run_id);
     let kept = match (&member.lineage, &info.lineage) {
         (Some(_), Some(_)) => !synced_foreign_data(group, Some(member), info),
-        // Redis before 4 has no replication ids: the data is its own unless it copies another instance.
+        // Redis before 4 has no replication ids, so assume that the data is intact unless a replication link is up.
         _ => !info.primary_link_up,
     };
     let has_keys = info.keys > 0 || !member.non_empty;

@@ -87,18 +87,19 @@ fn deviating_members(input: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address
 fn deviation(input: &PlannerInput<'_>, address: Address, info: &InstanceInfo) -> Option<Deviation> {
     let group = input.group;
     if info.is_detached() && input.fleet.may_be_from_backup() {
-        // It may have left by plan after the backup. Otherwise the order to detach it came after it had joined again.
+        // The instance may have been removed on purpose after the backup. Without a restore, a detached member got a
+        // late order after rejoining, and is repaired.
         return None;
     }
     if same_process::is_primary_itself(group, &info.run_id) || input.is_in_remote_promotion(address, info) {
         return None;
     }
     if info.role == Role::Primary || info.failing_over == Some(true) {
-        // While the record may be old, this may be the primary, or the server of others at a former address.
+        // While the record is unproven, this may be the real primary, or an unrelated server at a former address.
         return (!group.unproven).then_some(Deviation::StrayMaster);
     }
     let Some(followed) = info.primary else {
-        // It follows a host name that is not known here, maybe of a primary that is gone.
+        // The replica points at an unknown host name. Without a link, that may be the name of a primary that is gone.
         let named = info.role == Role::Replica && !info.primary_host.is_empty();
         let lost = named && !info.primary_link_up && !info.sync_in_progress;
         return lost.then_some(Deviation::WrongPrimary);
@@ -109,9 +110,9 @@ fn deviation(input: &PlannerInput<'_>, address: Address, info: &InstanceInfo) ->
     if DesiredSource::of(input, address) == DesiredSource::Bridge(followed) {
         return is_refused(input, followed, info).then_some(Deviation::WrongPrimary);
     }
-    // A replica in sync through an unknown address follows the same primary under another address. A chain through a
-    // replica of this group is repaired, as by Sentinel, and so is one through an instance of another group. Only the
-    // newer replication id counts: replicas of a forgotten former primary still have the older one.
+    // A replica that is in sync through an unknown address reaches the same primary by another route. A chain through a
+    // member of any group is repaired, as Sentinel does. Compare only the newer replication id: replicas of a forgotten
+    // former primary still have the older one.
     let by_another_way = info.primary_link_up && same_replid(info.lineage.as_ref(), group.primary_lineage());
     let known = group.members.contains_key(&followed) || input.fleet.address(group.id, followed).is_some();
     (known || !by_another_way).then_some(Deviation::WrongPrimary)
@@ -266,12 +267,12 @@ fn due(
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
-        // A failover disconnected it, and was then called off.
+        // An aborted failover left this replica disconnected, and the primary needs it to confirm writes.
         Deviation::WrongPrimary if builder.group.manages_minimum() && info.has_stepped_down() => 0,
-        // It has just joined through that replica, and confirms no write from there.
+        // The instance has just joined through another replica, and cannot confirm writes while it is chained.
         Deviation::WrongPrimary if builder.group.manages_minimum() && follows_replica() => 0,
         Deviation::WrongPrimary if builder.group.replicates_from_keeper(info) => keepers::UNLINKED_MS,
-        // Others copy it.
+        // Repair a bridge at once, because other replicas depend on it.
         Deviation::WrongPrimary if builder.group.bridges.contains(&address) => 0,
         Deviation::WrongPrimary
             if info

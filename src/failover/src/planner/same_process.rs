@@ -119,7 +119,7 @@ fn answering(builder: &PlanBuilder<'_>, address: Address) -> Option<(Address, BT
     let known = others_of(builder, address);
     let is_same = |other: &&Address| **other != address && process_at(builder, **other) == process;
     let same: BTreeSet<Address> = builder.group.addresses().filter(is_same).copied().collect();
-    // One that does not answer is kept while it may be of use.
+    // Keep an unresponsive address unless it is Down, not configured, and no longer listed.
     let is_silent = |other: &&Address| process_at(builder, **other).is_none();
     let may_return = |other: &&Address| {
         !builder.sees_down(**other) || is_given(builder, **other) || is_listed(builder, **other) != Some(false)
@@ -147,7 +147,7 @@ fn gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<
         let mut members = builder.group.members.keys();
         members.any(|other| process_at(builder, *other) == Some(process))
     };
-    // It may have been restarted: an instance is known by its address, too.
+    // Accept a new run id at one of the member's known addresses: the instance may have restarted.
     let known = others.iter().filter(|other| {
         let process = process_at(builder, **other);
         process.is_some_and(|process| !is_members(process))

@@ -78,7 +78,7 @@ pub(super) fn may_sync_from_new_primary(builder: &mut PlanBuilder<'_>, address: 
     let own = builder.info(address).map(|(info, _)| info);
     let is_well = primary_is_well(builder, own.as_deref(), Instant(0));
     if !is_well {
-        // The INFO that a new leader has may be from before the promotion.
+        // A new leader's INFO may be from before the promotion.
         builder.refresh_info_since(builder.attempt().entered_at);
     }
     is_well

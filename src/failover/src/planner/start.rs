@@ -53,14 +53,14 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
     if replicas(&builder).any(|(address, _)| lacks_fresh_info(&builder, *address, report)) {
         return StartStep::RefreshInfo;
     }
-    // A primary that follows its successor is proof enough to adopt that switch.
+    // After a restore, start as a replica of the successor: that is enough proof for the planner to adopt the switch.
     let successor = proven::successor(&builder, None).filter(|_| group.unproven);
     if let Some((primary, (info, _))) = successor.and_then(|address| Some((address, builder.info(address)?))) {
         let run_id = info.run_id.clone();
         return StartStep::Reply(StartRole::Replica { primary, run_id });
     }
     let step = match (report.saved_ms, group.config.unmanaged_reason(input.times.wall)) {
-        // An operator may have put a backup in place of the data.
+        // Do not fail over: an operator may have restored a backup on purpose.
         (_, Some(UnmanagedReason::Observed)) | (Some(_), Some(UnmanagedReason::FailoverOff(_))) => None,
         (Some(saved_ms), None) => {
             let saved_at = now.minus(saved_ms);
@@ -75,7 +75,7 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
             return wait(format!("the previous primary is still running at {}", group.primary));
         }
         let min_replicas = match group.active_durability() {
-            // The backup does not show whether a failover has fenced this primary since.
+            // A failover since the backup may have fenced this primary, so start it with the full minimum.
             Some(_) if group.unproven => group.config.confirming_replicas,
             record => record.map_or(0, |record| record.minimum),
         };
@@ -125,17 +125,17 @@ fn role_of_replica(builder: &PlanBuilder<'_>, report: &StartReport) -> StartRole
     {
         return StartRole::wait("the whole group is down: waiting for its primary to start first");
     }
-    // The nodes protect only the data of instances that they know.
+    // Only a known member's data is protected, so an unknown instance with files must not sync from an empty primary.
     let own = group
         .replicas()
         .map(|(address, _)| *address)
         .find(|address| report.is_member(group, *address));
     let is_known = own.is_some();
-    // A member that was given up must be on record again before it can confirm writes. A repair attaches it then.
+    // A member that was dropped from the confirmers must be recorded again first. A repair then attaches it.
     if own.is_some_and(|address| !group.may_attach(address)) {
         return StartRole::Detached;
     }
-    // The address of a primary that is down may be reused.
+    // Check the run id: another server may have taken the address of a primary that is down.
     let recorded = group.primary_member().and_then(|primary| primary.run_id.as_ref());
     let primary = builder
         .info(group.primary)
@@ -170,7 +170,8 @@ fn newer_replica(builder: &PlanBuilder<'_>, report: &StartReport, saved_at: Inst
             let info = replica.info;
             let is_newer = match data::grade_data(builder, purpose, replica) {
                 Ok(DataGrade::Current) => true,
-                // The process that no node saw wrote the primary's files, but a copy of another source proves nothing.
+                // The replica synced from a process that no node saw. At the primary's address, that process also wrote
+                // the primary's files; any other source proves nothing about them.
                 Ok(DataGrade::Unverified) if info.primary != Some(builder.group.primary) => false,
                 Ok(DataGrade::Unverified) if age::gap(builder, replica) == Gap::None => true,
                 Ok(DataGrade::Recent | DataGrade::Incomplete | DataGrade::Behind | DataGrade::Unverified) => {
@@ -205,7 +206,7 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
     let is_newer = |address: &Address| {
         judge_replica(builder, *address, |replica| {
             let until = age::current_until(builder, replica).filter(|_| !age::is_from_files(builder, replica));
-            // The order to disconnect restarts its own count of the time without a link.
+            // The disconnect order resets the replica's own link downtime, so also use what this leader observed.
             let until = until.map(|until| fencing::unlinked_since(builder, *address).map_or(until, |at| at.min(until)));
             replica.info.role == Role::Replica && until.is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
         })

@@ -237,7 +237,7 @@ impl PlannerState {
         let known = |address: &Address| input.group.members.contains_key(address);
         self.observe_forgotten(input, now);
         self.links.retain(|address, _| known(address));
-        // A pause of an instance that has left ends by itself.
+        // Forget the pause of an instance that has left the group: it expires automatically.
         self.paused = self.paused.take().filter(|paused| known(&paused.address));
         self.orders.retain(|address, _| known(address));
         let lost = input.group.lost.as_ref();
@@ -245,7 +245,7 @@ impl PlannerState {
             .extend(lost.and_then(|lost| Some((lost.instance, lost.run_id.clone()?))));
         self.reported.retain(|address, _| known(address));
         self.failed_candidates.retain(|address, _| known(address));
-        // A member that has been the primary since is repaired again without a pause.
+        // Clear the repair backoff of a member that became the primary, so that its next repair is not delayed.
         let is_replica = |address: &Address| known(address) && *address != input.group.primary;
         self.repaired_at.retain(|address, _| is_replica(address));
         self.bridge_refused_at.retain(|address, _| known(address));
@@ -428,7 +428,7 @@ impl PlannerState {
 
     /// Records that a proposal failed, or that its result is unknown.
     pub fn proposal_failed(&mut self) {
-        // If the failover was opened all the same, this leader continues it like a new leader, and does not cancel it.
+        // If the failover was committed anyway, this leader continues it as a new leader would, and does not cancel it.
         if self.attempt.is_none() {
             self.opening = None;
         }
@@ -462,7 +462,7 @@ impl PlannerState {
             return;
         };
         let nothing_sent = matches!(result, Err(OrderFailure::OtherProcess | OrderFailure::LeaseLost));
-        // The next failover may have paused another primary meanwhile.
+        // Clear only this instance's pause: the next failover may have paused another primary meanwhile.
         let of_another = |paused: &PausedPrimary| paused.address != address;
         match (&order.order, nothing_sent) {
             (Order::Promote, true) => {
@@ -470,7 +470,7 @@ impl PlannerState {
                     attempt.promote_sent = attempt.sent_before;
                 }
             }
-            // Also after a failure: the pause ends by itself.
+            // Forget the pause even if the order failed: it expires automatically.
             (Order::Unpause, _) => self.paused = self.paused.take().filter(of_another),
             (Order::TakeBack, _) if result.is_ok() => self.paused = self.paused.take().filter(of_another),
             _ => {}

@@ -59,7 +59,7 @@ impl GroupContext {
             let Some(mut last) = seen.get(from).cloned() else {
                 return self.moved.get(from).cloned();
             };
-            // The next owner of the address may have replied there already.
+            // The last reply may be from the next owner of the old address, and must not count as the member serving.
             let is_of_member = last.last_info.as_ref().is_none_or(is_recorded);
             last.continuity.served_at.take_if(|_| !is_of_member);
             Some(Arc::new(last))

@@ -266,7 +266,7 @@ impl InstanceProbe {
         }
         self.sighting.refused(failure.kind == ConnectionFailureKind::Refused);
         if failure.kind == ConnectionFailureKind::Closed {
-            // An error before the end (too many clients, no access) explains more.
+            // Keep an error reply from before the close (too many clients, access denied): it explains more.
             self.sighting.error_if_none(&failure.text);
         } else {
             self.sighting.error(&failure.text);
@@ -372,7 +372,7 @@ impl InstanceProbe {
             self.pinged_at = now;
             self.ping_at = self.phase.next(now, self.detector.rules().period_ms());
             for slot in [self.main, self.main.other()] {
-                // One at a time: what waits in an instance that hangs stays bounded.
+                // Allow one outstanding PING per connection, so that requests do not pile up in a hung instance.
                 let open = self.connection(slot).open();
                 if open.is_some_and(|open| open.ping_sent_at.is_none()) {
                     self.send(slot, ProbeRequest::Ping, turn);
@@ -443,7 +443,7 @@ impl InstanceProbe {
             ProbeConnection::Open(open) => (LinkState::Disconnected, open.pending, open.ping_sent_at),
             _ => (LinkState::Disconnected, 0, None),
         };
-        // An unanswered PING is shown when its answer does not come before the next turn.
+        // Publish a pending PING only if it is still unanswered in a later turn.
         if ping_sent_at != Some(turn.now) {
             self.sighting.set_link(link, pending, ping_sent_at);
         }
@@ -472,7 +472,7 @@ impl InstanceProbe {
         let second = self.wants_second(now).then_some(self.second_at);
         let moments = [Some(self.ping_due()), main, second, self.detector.deadline(now)];
         let wake = moments.into_iter().flatten().min().unwrap_or(self.ping_at);
-        // Whatever is due already has been done by now: never spin.
+        // Everything that was due has been handled, so wait at least a millisecond to avoid a busy loop.
         wake.max(now.plus(1))
     }
 
@@ -557,7 +557,7 @@ impl InstanceProbe {
                 Ok(info) => self.take_facts(slot, Arc::new(info), text, turn),
                 Err(error) => self.miss_info(&error.to_string(), turn),
             },
-            // The first answer on a new connection, whatever the request was, and the last one.
+            // At `maxclients`, Redis answers any first request with this error, and then closes the connection.
             Reply::Error(text) if is_maxclients_error(text) => {
                 self.detector.on_ping_reply(PingReply::Locked, turn.now);
                 self.sighting.error(text);
@@ -628,7 +628,7 @@ impl InstanceProbe {
             Reply::Array(items) if matches!(items.get(1), Some(Reply::Integer(count)) if *count > 0) => {
                 self.send(slot, ProbeRequest::SentinelList, turn);
             }
-            // Not sent again on this connection: a forbidden request only fills the instance's log.
+            // Do not ask again on this connection: a forbidden request only fills the instance's log.
             Reply::Error(_) => {
                 if let Some(open) = self.connection(slot).open() {
                     open.hides_sentinels = true;
@@ -709,7 +709,7 @@ impl InstanceProbe {
         }
         self.ping_at = self.ping_at.min(self.phase.next(now, rules.period_ms()));
         if before.level == ProbeLevel::Remote && !matches!(rules.level, ProbeLevel::Remote | ProbeLevel::Alert) {
-            // A new leader looks at thousands: not at all of them in the same moment.
+            // Spread the INFO requests, because a new leader starts probing thousands of instances at once.
             let soon = self.phase.next(now, INFO_FAST_MS);
             self.info_asked_at = soon.minus(self.info_period_ms(turn.settings));
             self.info_at = self.info_at.min(soon);
@@ -737,8 +737,7 @@ impl InstanceProbe {
     /// Returns the current INFO interval.
     fn info_period_ms(&self, settings: &ProbeSettings) -> DurationMs {
         let rules = self.detector.rules();
-        // What comes after loading, which instance is a master without being the primary, and that writes are accepted again,
-        // must not wait.
+        // Poll fast while an instance is loading, unlinked, a stray master or refusing writes, to see that end soon.
         let unsettled = |info: &InstanceInfo| {
             info.loading
                 || match info.role {
@@ -798,7 +797,7 @@ impl InstanceProbe {
             && self.connection(main.other()).is_none()
             && let Some(open) = self.connection(main).open()
         {
-            // Nothing that counts on the connection is lost for a name.
+            // A renamed command needs no reconnect, so keep the connection and the state that depends on it.
             (open.hides_sentinels, open.has_asked_dir) = (false, false);
             turn.actions.push(ProbeAction::RenameCommands(main));
             self.ping_at = now;

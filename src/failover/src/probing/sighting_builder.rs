@@ -73,7 +73,7 @@ impl SightingBuilder {
             let was_master = former.last_info.as_ref().is_some_and(|info| info.role == Role::Primary);
             self.sighting.continuity.streamed.take_if(|_| was_master);
             if self.sighting.link == LinkState::Disconnected {
-                // That INFO is of the member which had the address before.
+                // Discard the last INFO: it is from the previous owner of this address.
                 (
                     self.sighting.last_info,
                     self.sighting.last_info_at,
@@ -212,7 +212,7 @@ impl SightingBuilder {
             let well_until = detector.unanswered_since().unwrap_or(now);
             sighting.continuity.on_replies(info, detector.ok_at(), well_until);
         }
-        // It may have taken writes as the primary, and ended before this node read its INFO.
+        // A primary may take writes and exit before this node reads its INFO, so forget the id that it last streamed.
         let is_primary = detector.rules().recorded_role == Role::Primary;
         sighting.continuity.streamed.take_if(|_| is_primary);
         if sighting.verdict.is_down() && !detector.verdict().is_down() {

@@ -108,7 +108,7 @@ fn a_refused_password_is_a_cause_of_its_own_until_the_instance_is_silent() {
     }
     assert!(detector.verdict().is_down());
     assert_eq!(cause, Some(DownCause::Locked));
-    // During a restart connections are refused for a moment: no proof either.
+    // A restarting instance briefly refuses connections, so one refusal does not change the cause.
     detector.on_connection_refused(at(4_400));
     assert_eq!(detector.cause(at(4_400)), Some(DownCause::Locked));
     assert_eq!(detector.deadline(at(4_400)), Some(at(5_300)));
@@ -484,7 +484,7 @@ fn a_node_that_cannot_open_connections_reaches_no_down_verdict() {
     assert_eq!(detector.update_verdict(at(1_100)), Some(Verdict::Unknown));
     detector.on_local_error(at(60_000));
     assert_eq!(detector.update_verdict(at(60_000)), None);
-    // The silence before that counts, and the silence since connections could be opened again.
+    // The silence before the local errors and after the recovery counts; the time in between does not.
     detector.on_local_recovery(at(61_000));
     assert_eq!(
         detector.update_verdict(at(61_949)),

@@ -134,7 +134,7 @@ fn the_base_size_shows_whether_an_append_only_file_was_loaded() {
 fn a_link_that_was_never_up_has_no_age() {
     let facts = info("role:slave\nmaster_link_status:down\nmaster_link_down_since_seconds:-1\n");
     assert_eq!(facts.primary_link_down_ms, None);
-    // Before Redis 6.2.2 that is the time since 1970.
+    // Before Redis 6.2.2, a link that was never up reports the time since 1970.
     let facts =
         info("role:slave\nuptime_in_seconds:9\nmaster_link_status:down\nmaster_link_down_since_seconds:1700000000\n");
     assert_eq!(facts.primary_link_down_ms, None);

@@ -27,7 +27,7 @@ fn memory_that_is_used_up_refuses_writes_until_there_is_more() {
     let refused = "maxmemory:958400 errorstat_OOM:count=5";
     let raised = "maxmemory:2000000 errorstat_OOM:count=7";
     assert_eq!(found(&["", refused, raised]), [vec![], vec![OOM], vec![]]);
-    // Before Redis 6.2 nothing is counted, but more than the limit is used.
+    // Redis before 6.2 has no error counters, so only usage above the limit shows the refusals.
     let full = "maxmemory:955407";
     let is_full = |found: &[WriteRefusal]| matches!(found, [WriteRefusal::Memory { .. }]);
     assert!(is_full(&found(&[full])[0]));
@@ -51,7 +51,7 @@ fn a_counter_that_stands_still_counts_for_a_minute_while_its_cause_lasts() {
     let refused = "maxmemory:958400 errorstat_OOM:count=5";
     let seen = found(&["", refused, refused, refused, refused, refused, refused, refused]);
     assert_eq!(seen.iter().filter(|found| !found.is_empty()).count(), 6);
-    // The first INFO that a node sees has old counts.
+    // The counters in the first INFO that a node sees may be old, so they prove nothing.
     assert_eq!(found(&[refused]), [vec![]]);
 }
 
@@ -75,7 +75,7 @@ fn too_few_replicas_refuse_writes_only_where_some_are_wanted() {
         found(&["min_slaves_good_slaves:0", "min_slaves_good_slaves:1", ""]),
         [none, vec![], vec![]]
     );
-    // Two are wanted. A replica that was away for a moment must not look the same.
+    // The primary requires two replicas. A replica that was briefly away must not look like a lasting shortage.
     let one = vec![WriteRefusal::Replicas { in_sync: 1 }];
     let counts = |count| format!("min_slaves_good_slaves:1 errorstat_NOREPLICAS:count={count}");
     let [first, second, third] = [1, 2, 3].map(counts);

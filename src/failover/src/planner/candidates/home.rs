@@ -162,7 +162,7 @@ mod tests {
         let alone = |rule| chosen_of(&[2], &[2], rule, SelectionPurpose::Outage, false);
         assert_eq!(alone(FailoverRegion::Auto), Some(2));
         assert_eq!(alone(FailoverRegion::Same), None);
-        // One that never had the data will not be promoted, however long the others wait.
+        // A local replica that never had the data cannot be promoted, so the failover does not wait for it.
         let mut group = group();
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
         let empty = group.members.get_mut(&ADDRESSES[1]).unwrap();

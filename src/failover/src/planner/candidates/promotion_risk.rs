@@ -87,12 +87,12 @@ pub(super) fn too_little_memory(replica: &InstanceInfo, primary: Option<&Instanc
         .used
         .saturating_sub(memory.uncounted)
         .saturating_sub(memory.limit);
-    // A primary that evicts is always full, and its replicas use a little more or less than it does.
+    // A primary that evicts is always full, and its replicas use slightly more or less memory, so allow a margin.
     let tolerated = match primary.map(|primary| primary.memory) {
         Some(its) if its.limit > 0 && its.limit <= memory.limit => return None,
         Some(its) if its.evicts && is_full(its) => memory.limit / HEADROOM_PART,
         Some(_) => 0,
-        // The primary had a larger limit if the replica got so much more than its own.
+        // Without the primary's INFO, only a large excess shows that the primary had a higher limit than the replica.
         None => memory.limit / ORDINARY_PART,
     };
     (evicts && over > tolerated).then_some(TooLittleMemory {
@@ -104,7 +104,7 @@ pub(super) fn too_little_memory(replica: &InstanceInfo, primary: Option<&Instanc
 /// Returns a risk that the replica has and the current primary, if known, does not.
 pub fn promotion_risk(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<PromotionRisk> {
     let (used, limit) = (replica.memory.used, replica.memory.limit);
-    // A cache is always full. Where the primary is as small, a switch changes nothing.
+    // A cache is always full, so a full replica is a risk only if the primary may have a higher limit.
     let has_less = primary.is_none_or(|primary| primary.memory.limit == 0 || primary.memory.limit > limit);
     if is_full(replica.memory) && has_less {
         return Some(PromotionRisk::Memory { used, limit });
@@ -188,7 +188,7 @@ mod tests {
             for fault in faults {
                 assert_eq!(last(fault, at, 0, SelectionPurpose::Outage), at);
             }
-            // After an outage the data decides. While the primary is well, nothing is lost whoever takes over.
+            // In an outage, the most data wins. A switchover loses no writes, so there the risk decides.
             assert_ne!(last(faults[0], at, 50, SelectionPurpose::Outage), at);
             assert_eq!(last(faults[0], at, 50, SelectionPurpose::Standby), at);
         }

@@ -212,7 +212,7 @@ pub fn select(input: &PlannerInput<'_>, memory: &PlannerState, purpose: Selectio
     align_grades(&mut fit);
     align_with_offsets(&mut fit);
     fit.sort_unstable_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
-    // Worse data does not overtake the best while that waits.
+    // If the best replica has to wait, all replicas wait: otherwise one with worse data would be promoted.
     let best = fit
         .first()
         .map(|(rank, address, info)| (observed(&builder, *address, info), rank.grade));
@@ -334,7 +334,7 @@ pub fn promotion_blocker(
 /// Replaces a missing-data reason with `TooOld` if the replica needs an upgrade before it can
 /// resync.
 fn explained(input: &PlannerInput<'_>, address: Address, unfit: Ineligible) -> Ineligible {
-    // One that cannot load a copy loses its data, and asks for the next copy at once.
+    // A replica that is too old to load the primary's RDB loses its data and resyncs in a loop, with these symptoms.
     let is_without_copy = matches!(
         unfit,
         Ineligible::NeverInSync
@@ -386,7 +386,8 @@ fn rank(
     } else {
         info.data_offset()
     };
-    // A coordinated failover waits until the candidate has everything: offsets that were read at different moments differ.
+    // A coordinated failover waits for the candidate to catch up, so ignore small offset differences, which arise from
+    // reading INFO at different moments.
     let data = match purpose {
         SelectionPurpose::Coordinated | SelectionPurpose::Twin => offset / SMALL_LAG_BYTES,
         _ => offset,
@@ -394,7 +395,7 @@ fn rank(
     let left_behind = left_behind(builder, info);
     let primary = builder.info(builder.group.primary);
     let primary = primary.as_ref().map(|(info, _)| &**info);
-    // A restarted primary goes on record only after its replicas.
+    // A restarted primary is recorded only after its replicas, so also accept the lineage that it reports now.
     let continued = primary.and_then(|primary| primary.lineage.as_ref());
     let its = info.lineage.as_ref();
     let is_ours = related(lineage, its) || related(lineage, continued) && related(continued, its);
@@ -416,7 +417,8 @@ fn rank(
         } else {
             Gap::None
         },
-        // An instance that is restarted without its configuration is a master, whatever it has. One that others promoted has most.
+        // An instance that restarted without its configuration is a master regardless of its data, so it ranks lower.
+        // An externally promoted instance is exempt, because it has the most data.
         stray: info.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
         evicts: !purpose.prefers_most_data() && too_little_memory(info, primary).is_some(),
         most: std::cmp::Reverse(most),
@@ -484,7 +486,7 @@ fn fitness(
     if member.run_id.as_ref() != Some(&info.run_id) {
         return Err(Ineligible::Restarted);
     }
-    // The present INFO may show evidence that is not recorded yet.
+    // The latest INFO may prove the instance unrelated before its quarantine is recorded.
     if let Identity::Unrelated(why) = builder.identify(address, member, &info) {
         return Err(Ineligible::Quarantined(why));
     }
@@ -497,7 +499,7 @@ fn fitness(
         info: &info,
     };
     let grade = data::grade_data(builder, purpose, replica);
-    // A planned failover names all reasons at once.
+    // Continue despite missing keys, so that a refused switchover reports all its blockers at once.
     if matches!(grade, Ok(_) | Err(Ineligible::MissingKeys(_))) {
         leading::check(builder, purpose, address, &info)?;
     }
@@ -547,7 +549,7 @@ fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<Ins
         Verdict::Down { .. } => return Err(Ineligible::Down),
         Verdict::Up => {}
     }
-    // An acceptable reply since then means that the replica was restarted.
+    // A refused connection no longer counts once the replica has replied again: it has restarted since.
     let refused_at = builder.state.link_refused_at(address);
     if refused_at.is_some_and(|at| sighting.ok_reply_at <= at) {
         return Err(Ineligible::Disconnected);

@@ -37,7 +37,7 @@ pub(crate) fn gap(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Ga
         _ if is_idle_since(builder, replica) => Gap::Idle,
         ms => Gap::Known(ms),
     };
-    // A primary that was made a replica has everything, and is reinstated during the wait.
+    // A demoted primary still has every write. An unknown gap makes the failover wait until it is reinstated.
     let is_demoted = builder.state.demoted.is_some() && builder.accepts_commands(builder.group.primary);
     if is_demoted && (is_from_files || gap > Gap::Idle) {
         Gap::Unknown
@@ -74,13 +74,13 @@ fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) ->
         .switches_from(address)
         .next_back()
         .map(|switch| builder.instant_of(switch.at));
-    // A node that started later does not know whether the member has been in sync since.
+    // A node that began watching after the switch cannot know whether the member has been in sync since.
     let replaced_at = replaced_at.filter(|at| seen.watched_since <= *at || !is_from_files(builder, replica));
     let marked_at = match member.old {
         Some(StaleReason::Since(since)) => Some(builder.instant_of(since)),
         _ => None,
     };
-    // An idle primary sends only a PING every ten seconds, so the silence of a link means nothing by itself.
+    // An idle primary sends only a PING every ten seconds, so a silent link does not prove that the replica lags.
     let received = info.received_until(read_at);
     let is_former = info
         .lineage
@@ -96,7 +96,7 @@ fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) ->
     let fork = last.fork.as_ref().zip(info.position());
     let has_left_stream = fork.is_some_and(|(fork, at)| fork.replid == at.replid);
     let until = until.or(has_left_stream.then_some(switched_at))?;
-    // Nothing was written during the outage that led to a failover.
+    // The primary took no writes during the outage before an automatic failover, so that time is not missing data.
     let outage_ms = if last.automatic {
         group.config.effective_down_after_ms() + ROUNDING_MS
     } else {
@@ -110,7 +110,7 @@ fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) ->
 pub(super) fn primary_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
     let group = builder.group;
     let served_at = builder.sighting(group.primary)?.continuity.served_at;
-    // Replicas in other regions may be connected to a keeper, which outlives the primary.
+    // Ignore replicas in other regions: they may be linked to a keeper, which outlives the primary.
     let near = group
         .replicas()
         .filter(|(other, _)| !builder.input.fleet.are_apart(group.primary, **other));
@@ -147,7 +147,7 @@ fn is_outrun(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
         .keys()
         .filter_map(|address| builder.info(*address))
         .flat_map(|(other, _)| Vec::from_iter(positions(&other)));
-    // A process that has replicated since a fork has left that stream for a later one.
+    // A process that has replicated since its fork has left the older stream, so compare only its current one.
     let streams = if has_replicated(info) { 1 } else { 2 };
     let mut both = others.flat_map(|other| positions(info).take(streams).map(move |own| (own, other.clone())));
     both.any(|(own, other)| {
@@ -175,7 +175,7 @@ fn is_idle_since(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> boo
 fn wrote_only_pings(primary: &Sighting, ReplicationPosition { replid, offset }: &ReplicationPosition) -> bool {
     let (history, until) = (&primary.offset_history, primary.ok_reply_at);
     let since = history.first_exceeded_at(replid, *offset).unwrap_or(until);
-    // Not every INFO is sampled.
+    // The offset history does not sample every INFO, so prefer the offset of the latest one.
     let latest = primary.last_info.as_ref().and_then(|info| info.position());
     let latest = latest.filter(|at| at.replid == *replid).map(|at| at.offset);
     let written = history.offset_at(replid, primary.last_info_at.unwrap_or(until));
@@ -231,7 +231,7 @@ pub(super) fn lag_ms(
         return 0;
     };
     let read_at = builder.info(address).map_or(builder.now, |(_, at)| at);
-    // Offsets continue over switches: a snapshot from an earlier timeline lacks what came later in the present one.
+    // Offsets continue across switches, so a snapshot of an earlier timeline can be dated by the current one.
     let is_earlier = |at: &ReplicationPosition| group.histories.contains(&at.replid);
     let earlier = positions(info).find(is_earlier).zip(group.primary_lineage());
     let continued = earlier.map(|(at, present)| ReplicationPosition {

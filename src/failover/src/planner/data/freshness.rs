@@ -89,12 +89,14 @@ fn is_linked(info: &InstanceInfo) -> bool {
 fn is_stale(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>, is_restarted: bool) -> bool {
     let (config, ObservedReplica { address, info, .. }) = (&builder.group.config, replica);
     let lags = match is_restarted {
-        // The file of an instance that persists nothing is as old as its last full sync. The wait decides whether better data exists.
+        // Without persistence, the member's RDB file is as old as its last full sync. Do not reject it for lag: the
+        // wait for other members decides whether better data exists.
         true if waiting::is_ephemeral(builder, address) => false,
         true => age::lag_ms(builder, replica) > LONG_AGO_MS.max(max_lag_ms(config)),
         false => info.role == Role::Replica && lags_too_far(builder, replica),
     };
-    // Before this node watched, a restarted member may have been in sync. Without a link to show its end, the primary may have served.
+    // Before this node began watching, a restarted member may have been in sync. And if the member never had a link
+    // that dates the primary's end, the primary may have served until then.
     let watched_since = builder.sighting(address).map(|seen| seen.watched_since);
     let until = age::current_until(builder, replica).max(watched_since.filter(|_| is_restarted));
     let end = age::primary_end(builder, replica).max(watched_since.filter(|_| !has_replicated(info)));

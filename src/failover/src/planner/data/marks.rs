@@ -32,7 +32,7 @@ pub(crate) fn stale_mark(
         return Some(StaleReason::Restarted);
     }
     let in_log = |at: Instant| Timestamp(builder.input.times.log.0.saturating_sub(builder.now.since(at)));
-    // It may have been in sync since it was marked, unseen.
+    // Drop an outdated mark: the replica may have been in sync since, without this node seeing it.
     let was_in_sync_since = |old: &StaleReason| match old {
         StaleReason::Since(at) => in_log(not_in_sync_since(builder, address, info)).0 > at.0 + SHORT_GAP_MS,
         StaleReason::Restarted => true,
@@ -72,7 +72,7 @@ fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, info: &Instanc
         Some(ms) => read_at.minus(ms),
         None => {
             let role_since = builder.sighting(address).map_or(builder.now, |seen| seen.role_since);
-            // A former primary has had its role for longer than it has been a replica by the log.
+            // A former primary was in sync until the switch, although it has had its role for longer.
             let switched_at = builder.group.last_promotion().map(|last| builder.instant_of(last.at));
             role_since.max(switched_at.unwrap_or_default())
         }

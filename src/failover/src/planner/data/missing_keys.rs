@@ -136,12 +136,12 @@ fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<Missi
         let offset = wanted.offset;
         MissingKeys::between(KeyCount { offset, ..now }, *wanted)
     };
-    // The newest place that can be compared decides.
+    // Use the replica's newest key count that can be compared with one of the primary's.
     let earlier = own.iter().filter(|place| place.offset < now.offset).rev();
     let by_offset = std::iter::once(&now).chain(earlier).find_map(|has| {
         let last = wanted.last()?;
         match wanted.iter().find(|place| place.offset >= has.offset) {
-            // A full sync may have replaced what it had there.
+            // A full resync may have replaced the data since that count, so the current count must fall short too.
             Some(next) => Some(as_of(next).and(MissingKeys::between(*has, *next))),
             None => is_only_pings(has.offset - last.offset, SIMULTANEOUS_MS).then(|| MissingKeys::between(*has, *last)),
         }

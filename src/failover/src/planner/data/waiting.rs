@@ -20,7 +20,7 @@ pub(crate) fn awaited(
     }
     let (group, gap) = (builder.group, age::gap(builder, replica));
     let has_more = |(address, member): &(&Address, &Member)| {
-        // Older keys on the disk of a replica that left earlier are still more than none.
+        // If the candidate is empty, also wait for a replica that left earlier: old keys on its disk beat none.
         may_return_with_more(builder, **address, member)
             || grade == DataGrade::Empty && has_keys_on_disk(builder, **address, member)
             || grade == DataGrade::Behind && is_complete_replica(builder, **address, member)
@@ -29,7 +29,7 @@ pub(crate) fn awaited(
     awaited.retain(|address| purpose != SelectionPurpose::Emptied || *address != group.primary);
     awaited.order_by_key(|address| *address != group.primary);
     let on = *awaited.first()?;
-    // An operator who asks for a failover, or gives up a region, accepts what Sentinel would.
+    // An operator who forces a failover or gives up a region accepts as much lag as Sentinel would.
     let is_asked = purpose == SelectionPurpose::Forced || builder.input.is_taken_over();
     let gap_ms = match (grade, gap) {
         (DataGrade::Empty, _) | (_, Gap::Unknown) => None,
@@ -40,11 +40,12 @@ pub(crate) fn awaited(
     let Some(limit_ms) = group.config.accept_loss_after_ms else {
         return Some((on, None));
     };
-    // The log's time lets a new leader continue the wait. This node's own verdict keeps a clock that jumps from ending it.
+    // Count from the log's time, so that a new leader continues the wait, but no earlier than this node's own verdict,
+    // so that a clock jump cannot end it.
     let agreed_at = age::lost_at(builder);
     let judged_at = builder.sighting(group.primary).and_then(|seen| match seen.verdict {
         Verdict::Down { since } => seen.continuity.served_at.and(Some(since)),
-        // It is back, and the other nodes' votes may not show that yet.
+        // The primary is back, and the other nodes' votes may not show that yet, so restart the wait.
         Verdict::Up => Some(seen.continuity.ready_at),
         Verdict::Unknown => None,
     });
@@ -100,7 +101,7 @@ fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Me
     if builder.accepts_commands(address) {
         let info = builder.info(address).map(|(info, _)| info);
         let may_have_more = |info: &InstanceInfo| match is_primary {
-            // Its source may be a successor that the nodes do not know.
+            // The demoted primary may replicate from a successor that is not a known member.
             true if info.role == Role::Replica => {
                 info.keys > 0 || info.primary.is_none_or(|source| !builder.group.has_address(source))
             }

@@ -53,7 +53,8 @@ pub(super) fn unlinked_at(
         if info.role == Role::Replica && (info.primary_link_up || info.sync_in_progress) {
             return None;
         }
-        // The link may have been up between two INFOs. Some releases restart this counter when the replica is repointed.
+        // The link may have been up between two INFOs, so check the replica's own downtime counter. Trust it only while
+        // the replica points at the primary: some releases reset it on repointing.
         let down_ms = info
             .primary_link_down_ms
             .filter(|_| info.primary == Some(builder.group.primary));
@@ -94,7 +95,8 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
         return Fencing::Done;
     };
     let checked = witnesses::check(builder, failover.check, candidate);
-    // Replicas that still stream are ahead of each other by turns. Disconnecting them in vain would stop a working primary.
+    // Streaming replicas overtake each other, so `Behind` is not final yet. Fail early for any other reason, because
+    // disconnecting the replicas in vain would block writes on a working primary.
     if checked
         .as_ref()
         .is_err_and(|why| !matches!(why, Unconfirmed::Behind(_)))
@@ -119,7 +121,7 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
         return Fencing::Failed;
     }
     unlinked.push(Some(own));
-    // A connected replica can still confirm writes, and so can be ahead of the candidate in a moment.
+    // A connected replica can still confirm writes, and may overtake the candidate at any moment.
     let is_settled = |address: &Address| {
         let witness = witnesses::witness(builder, record, *address);
         let has = witnesses::witness(builder, record, candidate).and_then(|own| own.progress);
@@ -167,7 +169,7 @@ fn is_primary_fenced(
         return match failover.kind {
             _ if is_reachable => Fencing::Pending,
             FailoverKind::Emptied => Fencing::Failed,
-            // The primary's parent has reported that its process has ended, and waits.
+            // The primary's supervisor has reported that the process exited, and waits before restarting it.
             _ => Fencing::Done,
         };
     }

@@ -36,7 +36,7 @@ pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
             .any(|line| group.members.contains_key(&line.address));
         if is_followed { info.acking_replicas.all } else { 0 }
     };
-    // A failover leaves the old primary with a minimum, and with fewer replicas than that.
+    // A master with all its confirming replicas was not replaced: a failover leaves the old primary with too few.
     let is_complete = |(_, _, info): &Master<'_>| replicas(info) >= group.config.confirming_replicas;
     let was_never_fenced = |(address, member, info): &Master<'_>| {
         let is_primary = *address == group.primary && record.process.as_ref() == Some(&info.run_id);
@@ -81,7 +81,7 @@ pub(crate) fn doubted_by(builder: &PlanBuilder<'_>) -> Option<Address> {
                     .is_some_and(|primary| precedes(builder, record, (*address, member, &info), primary));
             !follows_it && !is_as_recorded(builder, record, member, &info)
         }
-        // A failover of the recorded primary rests on the other members.
+        // An unreachable recorded primary raises no doubt: its failover relies on the other members' evidence.
         None => *address != group.primary,
     };
     members(builder).find(may_have_gone_on).map(|(address, _)| address)
@@ -95,7 +95,7 @@ pub fn member_that_may_have_gone_on(input: &PlannerInput<'_>, now: Instant) -> O
 /// Whether a member shows no confirmed write, and accepts no write, that the backup does not account for.
 fn is_as_recorded(builder: &PlanBuilder<'_>, record: &Durability, member: &Member, info: &InstanceInfo) -> bool {
     if info.role == Role::Primary {
-        // What a restarted master had confirmed, its replicas show.
+        // A restarted master need only be fenced: its replicas show the writes that it had confirmed.
         return has_recorded_stream(builder, record, info) || member.was_restarted(info) && is_fenced(info);
     }
     let is_disconnected = info.has_stepped_down() || info.is_detached();
@@ -105,7 +105,8 @@ fn is_as_recorded(builder: &PlanBuilder<'_>, record: &Durability, member: &Membe
     if has_recorded_stream(builder, record, info) {
         return is_disconnected || follows_member;
     }
-    // A restart from an append-only file, or without data, draws a new id. The configuration file still names the last primary.
+    // A restart from an AOF, or without data, generates a new replication id. The configuration file still names the
+    // replica's last primary, so check that instead.
     let has_only_loaded = !has_replicated(info) && member.was_restarted(info);
     has_only_loaded && info.primary == Some(builder.group.primary)
 }

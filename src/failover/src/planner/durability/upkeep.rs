@@ -198,7 +198,7 @@ fn enforce_minimum(
     if let Some(problem) = result.filter(|_| replicas > 0) {
         next.problem = problem;
     }
-    // A value that another leader or an operator has set may not be in the configuration file.
+    // A value that another leader or an operator has set may be missing from the configuration file, so send it again.
     let may_be_unsaved = replicas > next.required && matches!(result, None | Some(Some(MinimumProblem::Denied)));
     if !has_minimum(primary, replicas) || may_be_unsaved {
         return require(builder, (address, &primary.run_id), replicas);
@@ -281,7 +281,7 @@ pub(super) fn barrier(builder: &PlanBuilder<'_>, record: &Durability, watch: &Du
 /// Takes `min-replicas-to-write` from replicas, where it would stop writes after a promotion; without the setting, from the primary too.
 fn clear_former_primaries(builder: &mut PlanBuilder<'_>, next: &mut Durability) {
     let group = builder.group;
-    // Failovers and repairs go by the last order to an instance.
+    // Send nothing during a failover or repair: they track their progress by the last order to an instance.
     let is_settled = |address: &&Address| group.failover.is_none() && !builder.state.wrong_since.contains_key(address);
     for address in Vec::from_iter(group.members.keys().filter(is_settled).copied()) {
         let Some((info, run_id)) = answer(builder, address).zip(recorded_process(builder, address)) else {

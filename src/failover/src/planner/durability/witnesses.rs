@@ -117,7 +117,7 @@ fn is_flushed(info: &InstanceInfo) -> bool {
 
 pub(super) fn witness(builder: &PlanBuilder<'_>, record: &Durability, address: Address) -> Option<Witness> {
     let info = answer(builder, address)?;
-    // A replica that was given up has confirmed nothing, except as the process that is back now.
+    // A replica that was dropped from the confirmers can have confirmed writes only as its current process.
     let is_recorded = record
         .confirmers
         .get(&address)
@@ -136,9 +136,9 @@ pub(super) fn witness(builder: &PlanBuilder<'_>, record: &Durability, address: A
         Some(Progress::Earlier { stream, offset })
     };
     let earlier = in_earlier(info.position());
-    // A sync with another process of the primary has replaced what it had.
+    // A sync with another process of the primary has replaced the replica's earlier data.
     let is_replaced = has_replicated(&info) && earlier.is_none();
-    // Until the first barrier, a former primary may have writes from before the switch, although it has confirmed none.
+    // Until the first barrier, a former primary may have writes from before the switch even though it is no confirmer.
     let is_accounted_for = is_recorded && (record.required > 0 || record.confirmers.contains_key(&address));
     let has_none = is_accounted_for || is_replaced || info.keys == 0;
     let progress = in_stream(record, info.fork_position())
@@ -163,7 +163,7 @@ fn earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<s
         .primary_lineage()
         .filter(|lineage| Some(&lineage.replid) == record.stream.as_ref());
     let is_last = lineage.is_some_and(|lineage| lineage.replid2.as_ref() == Some(replid));
-    // A restarted primary's stream joins the histories too, also if the record never moved on to it.
+    // `histories` also lists the streams of restarted primaries, which may be newer than the record's: skip those.
     let mut earlier = histories
         .iter()
         .take_while(|known| Some(*known) != record.stream.as_ref());
@@ -184,7 +184,7 @@ pub(super) fn possible_confirmers(builder: &PlanBuilder<'_>, record: &Durability
         let may_have_writes = record.required == 0 || answer(builder, **address).is_some_and(points_at_primary);
         member.quarantine.is_none() && may_have_writes
     });
-    // A restarted primary has replicas before its process is on record.
+    // A restarted primary can have replicas before its process is recorded, so add those that it lists.
     let primary = answer(builder, builder.group.primary).filter(|info| record.process.as_ref() != Some(&info.run_id));
     let listed = primary.iter().flat_map(|info| &info.replicas).map(|line| line.address);
     let is_counted =
@@ -214,12 +214,12 @@ pub(crate) fn check_for(builder: &PlanBuilder<'_>, purpose: SelectionPurpose) ->
             DurabilityCheck::Surviving
         }
         SelectionPurpose::Outage | SelectionPurpose::Forced => DurabilityCheck::All,
-        // A restarted primary that shows no position may have every write itself.
+        // A restarted primary that shows no position may still have every write, so the full check applies.
         SelectionPurpose::Returned { .. } | SelectionPurpose::Emptied => match &builder.state.suspect_primary {
             Some(suspect) if suspect.began_with == InitialData::Unknown => DurabilityCheck::All,
             _ => DurabilityCheck::Surviving,
         },
-        // The primary itself has every write, and hands them over.
+        // In a switchover the healthy primary has every write, and waits for the candidate to catch up.
         SelectionPurpose::Standby
         | SelectionPurpose::Planned
         | SelectionPurpose::Coordinated
@@ -269,7 +269,7 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
     let unknown = absent.len() + undated.len() + record.unidentified as usize;
     let is_fenced = demoted_primary(builder).is_some() || defects::is_on(Mutation::LonePrimaryReplaced);
     let required = record.required.max(is_fenced.into()) as usize;
-    // What a restarted replica has lost together with the primary, no wait brings back.
+    // Waiting cannot recover writes that both the primary and a restarted replica have lost.
     let has_all_left = check == DurabilityCheck::Surviving && unknown + ahead.len() == 0;
     if unknown + ahead.len() + restarted.len() < required || has_all_left {
         return Ok(());

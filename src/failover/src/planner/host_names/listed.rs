@@ -64,7 +64,7 @@ fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bo
     let (Some((_, info)), Some(member)) = (there, holder.members.get(&holder.canonical_address(address))) else {
         return false;
     };
-    // While the name of an own member fails, a new pod that replicates from the group goes on record in its place.
+    // If the name of this group's own member no longer resolves, a new pod at its address may replace its record.
     let is_obsolete =
         member.quarantine.is_some() || member.run_id.as_ref() != Some(&info.run_id) || is_own && is_name_gone;
     is_obsolete && is_our_replica(builder.group, info)

@@ -82,7 +82,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         .collect();
     let mut groups = BTreeMap::from([(group.id, relocation(group, moves))]);
     for (holder, address, lookup) in yielded {
-        // A member of another group takes part in a swap. Any other move of it is for its own group to check.
+        // Move a member of another group only in an address swap. Its own group has to check any other move.
         let is_its = |to: &Address| to.port == address.port && lookup.is_some_and(|lookup| lookup.leads_to(*to));
         let swap = vacated.iter().position(is_its).filter(|_| holder.id != group.id);
         let theirs = groups
@@ -116,7 +116,8 @@ fn destination<'a>(
     let named = builder.group.canonicalize_info(&there.1);
     let info = named.as_ref().unwrap_or(&there.1);
     let is_same_process = member.run_id.as_ref() == Some(&info.run_id) && info.run_id.is_real();
-    // A replica moves in any case, and is quarantined there with advice for operators. Clients would follow the primary at once.
+    // Check only the primary, because clients would follow it at once. A replica moves anyway, and is quarantined at
+    // the new address if it is unrelated.
     let is_suspect = address == builder.group.primary && is_unrelated_primary(builder, member, info, &found.dir);
     let is_ours = !is_suspect && !is_of_another_group(builder, member, info);
     (is_ours && (is_same_process || is_gone(builder, address, member))).then_some(there)
@@ -125,7 +126,7 @@ fn destination<'a>(
 /// Whether the process behind the primary's host name is an unrelated server. The DNS answer may be stale.
 fn is_unrelated_primary(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo, dir: &DataDir) -> bool {
     let group = builder.group;
-    // A name that keeps leading there is the member: the group does not stay without a primary.
+    // Distrust the DNS answer only for a limited time, so that the group does not stay without a primary.
     let lost_ms = group
         .outage
         .as_ref()
@@ -166,7 +167,7 @@ fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lo
     }
     match lookup.found {
         Some(_) => true,
-        // A failure of the resolver must not depose a primary that has restarted from its append-only file.
+        // A resolver failure must not depose a primary that has merely restarted from its AOF.
         None if address == builder.group.primary => is_of_another_group(builder, member, &info),
         None => !is_attached(builder, address, &info),
     }
@@ -190,7 +191,8 @@ fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, info: &I
     };
     let host = holder.hosts.get(&to);
     let recorded = holder.members.get(&to).and_then(|member| member.run_id.as_ref());
-    // A primary keeps its process, and does not become a known replica. Other records may have got the process before its name was looked up.
+    // Refuse a move that takes a primary's process, or makes a known replica the primary. Any other record yields: it
+    // may have picked up the process before the name was resolved.
     let changes_role =
         to == holder.primary || from == builder.group.primary && info.role != Role::Primary && host.is_none();
     if recorded == Some(&info.run_id) && changes_role {

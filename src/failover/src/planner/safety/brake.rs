@@ -21,7 +21,7 @@ const DOUBLINGS_MAX: u32 = 10;
 /// does.
 pub fn braked_until(group: &Group, wall: Timestamp) -> Option<Timestamp> {
     let (last, wait_ms) = wait(group, wall)?;
-    // A wall clock that went back must not hold the group for longer than the wait itself.
+    // A wall clock that jumped back must not block failovers for longer than the wait itself.
     let from = last.at.min(wall);
     let until = Timestamp(from.0.saturating_add(wait_ms));
     (until > wall).then_some(until)
@@ -59,7 +59,7 @@ fn is_false_alarm(group: &Group, switch: &Switch) -> bool {
     };
     let mut later = group.switches.iter().filter(|later| later.revision > switch.revision);
     let member = group.members.get(&group.former_primary_of(switch));
-    // The switch marks its former primary as stale. A later mark is from a later loss of the link.
+    // The switch marks the old primary as stale. A later mark means that it was in sync in between.
     let was_in_sync = |old| matches!(old, StaleReason::Since(since) if since > switch.at);
     member.is_some_and(|member| member.run_id.as_ref() == Some(replaced) && member.old.is_none_or(was_in_sync))
         || later.any(|later| later.from_run_id.as_ref() == Some(replaced))

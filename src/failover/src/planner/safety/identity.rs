@@ -47,7 +47,7 @@ pub(crate) fn identify(
     if let Some(other) = data_owner(group, elsewhere, address, member, info) {
         return unrelated(&format!("{} '{other}'", Quarantine::DATA_OF_GROUP));
     }
-    // Replicas resync from whatever has the primary's address, whatever the nodes do.
+    // Quarantine cannot protect the group from a process at the primary's address: replicas resync from it anyway.
     if address == group.primary
         || info
             .primary
@@ -78,7 +78,7 @@ fn foreign_data(
         return None;
     }
     let (has_keys, is_master) = (info.keys > 0 || info.loading, info.role == Role::Primary);
-    // An empty snapshot that a dead replica left behind gives any server the group's id.
+    // The group's id alone is no proof: any server gets it by loading an empty snapshot that a dead replica left.
     let shows_id = shows_group_id(group, member, info);
     let had_foreign_keys = known == Some(QuarantineKind::ForeignKeys) && (!shows_id || info.loaded_nothing());
     if has_keys && (had_foreign_keys || member.joining && is_master) {
@@ -106,7 +106,7 @@ fn foreign_link(
     }
     if info.role == Role::Primary {
         let is_known = |address| group.has_address(address) || elsewhere.outsiders(group.id).contains(&address);
-        // A former primary keeps the replicas that it had, whether or not the nodes know them.
+        // A former primary may still have replicas that were never discovered, so they prove nothing.
         let mut listed = info.replicas.iter().filter(|_| !was_primary(group, address));
         let unknown = listed.find(|line| !is_known(line.address))?;
         return Some(format!("has replica {}, which is not in this group", unknown.address));
@@ -114,7 +114,7 @@ fn foreign_link(
     let (host, port) = (&info.primary_host, info.primary_port);
     let source = match info.primary {
         Some(source) if info.primary_link_up || info.sync_in_progress || member.run_id.is_none() => source.to_string(),
-        // An unknown name may lead to the primary. Only the replication id after the sync shows that it does not.
+        // An unknown host name may resolve to the primary. Only a foreign replication id after the sync disproves that.
         None if host.parse::<IpAddr>().is_err() && info.is_streaming() && info.keys > 0 => {
             info.lineage.as_ref().and(group.primary_lineage())?;
             format!("{host}:{port}")
@@ -198,8 +198,8 @@ pub(crate) fn data_owner(
     if of_group_lineage(group, member, info) {
         return None;
     }
-    // The second id shows where the data of a restarted master comes from. That of a primary does not count: MONITOR may have named an
-    // instance that was split off another group on purpose.
+    // The second id shows where a restarted master's data comes from. Ignore it for the primary: MONITOR may have named
+    // an instance that was deliberately split off another group.
     let mut ids = info
         .lineage
         .as_ref()?
@@ -255,7 +255,8 @@ pub(crate) fn synced_foreign_data(group: &Group, member: Option<&Member>, info: 
 
 /// Whether the data was copied from a replica of the group, as after `REPLICAOF` on a primary.
 fn is_copy_of_replica(group: &Group, info: &InstanceInfo) -> bool {
-    // Its source may have been promoted by hand and restarted since, under an id that the group never had on record.
+    // The source counts even if not marked as synced: it may have been promoted manually and then restarted, under an
+    // id that the group never recorded.
     let source = group.upstream_replica(info);
     let has_data =
         |address, replica: &Member| (replica.synced || source == Some(address)) && replica.quarantine.is_none();

@@ -38,7 +38,7 @@ pub fn is_order_still_valid(
         return false;
     }
     match order {
-        // *Proven data*: the candidate was chosen for its data, and may have copied another group's since.
+        // *Proven data*: the candidate may have resynced from another group since it was chosen.
         Order::Promote => {
             let seen = sightings
                 .get(&address)
@@ -49,15 +49,14 @@ pub fn is_order_still_valid(
             !same_process
                 .any(|info| identity::synced_foreign_data(group, member, info) || identity::is_loading_resync(info))
         }
-        // *Known identity*: the data may have come since the order was planned.
+        // *Known identity*: the instance may have received unrelated data since the order was planned.
         Order::ReplicaOf { .. } if is_stranger(group, sightings, address, read) => false,
-        // Bridges and keepers pass on the data of the primary. The primary may have been restarted without data after the order was
-        // planned, and the log may have recorded the empty process.
+        // The primary may have restarted empty since the order was planned, and that process may already be recorded.
+        // This applies to bridges and keepers too, because they pass on the primary's data.
         Order::ReplicaOf { .. } if lacks_source_data(group, sightings, read.info) => false,
-        // *Careful repair*: no replica is sent to a primary or a bridge that is not seen up, or that was restarted since and may
-        // have come back with less data.
+        // *Careful repair*: the source must be up, and be the recorded process. After a restart it may have less data.
         Order::ReplicaOf { primary: source, .. } => {
-            // What a keeper passes on is that of the primary.
+            // A keeper passes on the primary's data, so check the primary.
             let source = if group.keeper == Some(*source) {
                 &group.primary
             } else {
@@ -117,8 +116,8 @@ pub(crate) fn broken_rule(
         .failover
         .as_ref()
         .filter(|open| open.stage == FailoverStage::Promote);
-    // This program has put it behind the keeper, and takes it away again also while automatic failover is off: the primary may refuse
-    // writes until it has that replica.
+    // cfgserver pointed the replica at the keeper, so it repoints it even while automatic failover is off: the primary
+    // may refuse writes until that replica is back.
     let leaves_keeper = || info.is_some_and(|info| group.external_upstream(info).is_some());
     match order {
         Order::Promote => {
@@ -257,7 +256,7 @@ mod tests {
         let mut loads = own.clone();
         loads.loading = true;
         assert!(!is_allowed(&loads, &own), "it may be loading a copy of other data");
-        // It was promoted by hand after the copy.
+        // An operator promoted the candidate after that resync.
         other.role = Role::Primary;
         assert!(!is_allowed(&own, &other), "promoted since");
         other.run_id = RunId::new("before");

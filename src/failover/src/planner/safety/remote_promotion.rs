@@ -41,7 +41,7 @@ fn stays_promoted(member: &Member, info: &InstanceInfo) -> bool {
 /// Whether the recorded process has forked from the group's history as a master. False for a former
 /// primary, and for an instance that restarted without its configuration.
 fn has_left(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
-    // A former primary that has not been in sync since the last switch.
+    // A master that has not been in sync since the last switch is a former primary, not a promoted replica.
     let switched_at = group.last_promotion().map_or(Timestamp(0), |switch| switch.at);
     let is_promoted = |member: &&Member| match member.old {
         Some(StaleReason::Restarted) => false,
@@ -50,7 +50,7 @@ fn has_left(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
     };
     let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_left = |lineage: &Lineage| Some(&lineage.replid) == left;
-    // Until now it was a replica with this id, whatever has become of its primary.
+    // A member that was recorded as a replica with this id was promoted, whatever has become of its primary.
     let had_it = member.synced && member.lineage.as_ref().is_some_and(is_left);
     let left_primary = group.primary_lineage().is_some_and(is_left) && is_promoted(&member);
     member.run_id.as_ref() == Some(&info.run_id) && (had_it || left_primary)
@@ -89,7 +89,7 @@ mod tests {
         assert!(!is_left_alone("", |_| {}));
         let restarted = |info: &mut InstanceInfo| info.run_id = cfgserver_model::RunId::new("another");
         assert!(!is_left_alone("nj", restarted));
-        // The backup is from before both switches: the one that made it the primary, and the one that replaced it.
+        // The backup predates two switches: the one that promoted this instance, and the one that replaced it.
         let mut since = group.clone();
         since.members.get_mut(&ADDRESSES[0]).unwrap().lineage = Some(Lineage {
             replid: "newest".into(),
@@ -114,7 +114,7 @@ mod tests {
         let lineage = promoted.lineage.as_mut().unwrap();
         (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
         let mut is_left_alone = |old, given_up: &[Address]| {
-            // What it was when it was recorded as a master.
+            // Record the member with the lineage that it has as a master.
             let member = group.members.get_mut(&ADDRESSES[1]).unwrap();
             (member.old, member.lineage) = (old, promoted.lineage.clone());
             group.given_up = given_up.iter().map(|address| (*address, NOW)).collect();

@@ -62,10 +62,11 @@ impl InitialData {
             Some(fork) => Self::Until(fork.offset),
             None if related(input.group.primary_lineage(), primary.lineage.as_ref()) => Self::Unknown,
             None if primary.loaded_nothing() => Self::AtMost(0),
-            // It may have loaded the file of its last full sync all the same. Each key that it has deleted since counts as a change.
+            // Even without persistence, the primary may have loaded the RDB of its last full sync. Each key deleted
+            // since counts as a change, which bounds what it loaded.
             None if wrote_all_keys => Self::AtMost(primary.keys + primary.unsaved_changes),
             None if primary.is_blank() => Self::Blank,
-            // A snapshot without a place is from before the first replica came.
+            // A snapshot without a replication position predates the first replica.
             None if matches!(primary.loaded, LoadedKeys::Snapshot(_)) => Self::Until(0),
             None => Self::Unknown,
         }
@@ -87,7 +88,7 @@ impl SuspectPrimary {
     ) -> Option<Self> {
         let group = input.group;
         let member = group.primary_member()?;
-        // The last INFO at an address that the primary has just got is that of its former owner.
+        // If the primary has just moved, the last INFO at its new address may be from the replica that had it.
         let is_recorded_for = |other: &Member| other.run_id.as_ref() == Some(&primary.run_id);
         if primary.run_id.is_real() && group.replicas().any(|(_, other)| is_recorded_for(other)) {
             return None;
@@ -103,11 +104,11 @@ impl SuspectPrimary {
         let is_emptied = is_restarted && began_with.is_empty() && primary.keys == 0 && member.non_empty;
         let is_compared = match group.config.unmanaged_reason(input.times.wall) {
             Some(UnmanagedReason::Observed) => false,
-            // An operator may have put a backup in place of the data.
+            // An operator may have restored a backup on purpose, so only an empty primary is suspect.
             Some(UnmanagedReason::FailoverOff(_)) => is_emptied,
             None => is_emptied || (is_restarted || member.old.is_some()) && !defects::is_on(Mutation::OldSnapshotStays),
         };
-        // The process of a quarantined primary is never recorded.
+        // A quarantined primary's process is never recorded and so looks restarted. Compare it only if it is empty.
         if !is_compared
             || primary.loading
             || primary.role != Role::Primary
@@ -129,7 +130,7 @@ impl SuspectPrimary {
             replaceable_until: started_at.plus(PlannerState::replica_wait_ms(group).max(SHORT_GAP_MS)),
             lineage: primary.lineage.clone(),
         });
-        // A large data set may take longer than that to load.
+        // Extend the deadline while an instance is loading: a large data set may take longer than the wait.
         let mut seen = input.sightings.values().filter_map(|seen| seen.last_info.as_ref());
         if now <= suspect.replaceable_until && seen.any(|info| info.loading) {
             suspect.replaceable_until = suspect.replaceable_until.max(now.plus(SHORT_GAP_MS));
@@ -150,11 +151,11 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     if no_failover::waits_for_info(builder, since, deadline) {
         return true;
     }
-    // A new leader may know the primary's keys only from before its election.
+    // A new leader's INFO of the primary may predate its election, and show outdated key counts.
     let is_outdated = builder
         .info(builder.group.primary)
         .is_some_and(|(_, at)| at < builder.state.took_over_at);
-    // The process may belong to another pod, and the primary be at a new address.
+    // The process may belong to another pod, while the real primary has moved to a new address.
     if builder.now < deadline && (is_outdated || host_names::may_have_moved(builder, builder.group.primary)) {
         builder.wake_by(deadline);
         return true;
@@ -236,7 +237,7 @@ pub(crate) fn is_fully_synced_replica(builder: &PlanBuilder<'_>, replica: &Insta
 
 /// Whether a replica that does not answer, or has just failed as a candidate, may have more than the primary, which came back at `since`.
 fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, since: Instant) -> bool {
-    // A node that was just started does not know what the replica had.
+    // Without INFO, as on a node that has just started, assume that the replica may have more.
     let info = builder.info(address);
     let may_have_more = info.is_none() || had_more(builder, address, member);
     if !builder.is_connected(address) {
@@ -247,7 +248,7 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
         return may_have_more && was_lost && !waiting::is_gone_with_its_data(builder, address);
     }
     info.is_none_or(|(info, at)| {
-        // One that replies again counts as up with its next reply.
+        // A replica that has just reconnected is Up only after its next reply, so keep waiting for it.
         let is_passed_over = !builder.sees_up(address) || builder.excluded_candidate(address, &info.run_id).is_some();
         at < since || is_passed_over && may_have_more
     })
@@ -296,7 +297,7 @@ fn has_more(
         Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()) || has_unseen_id(builder, rival),
         None => primary.keys > 0 && in_sync(group, replica),
     };
-    // An instance that was promoted in another region has more itself.
+    // A replica of an instance that was promoted in another region is no rival: its source has more.
     let source = group
         .upstream_replica(replica)
         .and_then(|source| group.members.get(&source));
@@ -304,23 +305,23 @@ fn has_more(
         return false;
     }
     if let Some(record) = group.active_durability() {
-        // Only this process has what was confirmed since it took over.
+        // Keep the recorded process: only it has all the writes that were confirmed since it took over.
         if record.process.as_ref() == Some(&primary.run_id) {
             return false;
         }
-        // What counts is the data of the replica that is ahead, even if that has no key left.
+        // If the replica that is furthest ahead is empty, this rival's keys were deleted later.
         if let Err(Unconfirmed::Behind(ahead)) = witnesses::check(builder, DurabilityCheck::Surviving, rival.address)
             && builder.info(ahead).is_some_and(|(info, _)| info.keys == 0)
         {
             return false;
         }
-        // The replica is proven to have every confirmed write, and the primary's files show no position.
+        // If the primary's files show no position, prefer a replica that is proven to have every confirmed write.
         let is_proven = || witnesses::check(builder, DurabilityCheck::All, rival.address).is_ok();
         if !matches!(returned.began_with, InitialData::Until(1..)) && is_proven() {
             return true;
         }
     }
-    // A primary that serves is not replaced by stale data.
+    // Do not replace a primary that is serving clients with stale data.
     let is_stale = || freshness::lags_too_far(builder, rival);
     // Without a replica it has no confirmed write, however long it serves, and attaching the replicas would erase theirs.
     let has_none_confirmed = group.manages_minimum() && primary.replicas.is_empty();
@@ -341,7 +342,7 @@ fn has_more(
         InitialData::Until(_) | InitialData::Unknown => return false,
     };
     let is_newest = same_replid(replica.lineage.as_ref(), group.primary_lineage());
-    // Offsets continue over switches. A replica that restarted as a master has the stream up to its own fork.
+    // Offsets continue across switches. A replica that restarted as a master has the stream up to its own fork.
     let origin = returned.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_shared = |at: &ReplicationPosition| is_newest || Some(&at.replid) == origin;
     let own = replica.position().filter(is_shared);
@@ -350,7 +351,7 @@ fn has_more(
         .or(replica.fork_position().filter(is_shared))
         .map_or(0, |at| at.offset);
     let written = primary.primary_offset.saturating_sub(end);
-    // A restarted replica has no backlog, so after a promotion by hand only its changes show that clients have written to it.
+    // A restarted replica has no backlog, so after a manual promotion only its unsaved changes reveal client writes.
     let is_restarted = member.old == Some(StaleReason::Restarted) || member.was_restarted(replica);
     let has_forked = replica.role == Role::Primary && own.is_none() && !member.promoted;
     let was_written_to = has_forked && is_restarted && replica.unsaved_changes > 0;

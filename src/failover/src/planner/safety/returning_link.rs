@@ -18,14 +18,14 @@ pub(crate) fn awaits_primary_until(
     candidate: Address,
     now: Instant,
 ) -> Option<Instant> {
-    // A takeover gives up the primary's last writes only for a replica in the region that takes over.
+    // A takeover accepts losing the primary's last writes, but only for a candidate in the region that takes over.
     let taker = input.fleet.taken_over_by(input.group.primary, input.times.log);
     let agreed_at = memory
         .agreed_at
         .filter(|_| taker != Some(input.fleet.region(candidate)))?;
     let (info, _) = memory.latest_info(input, candidate)?;
     let came_back_at = memory.came_back_at(candidate).filter(|at| *at >= agreed_at);
-    // This node may lead because it was the first to see the candidate again.
+    // A new leader may not have seen the candidate return: it may lead because it was the first to reach it again.
     let abort = input.group.outage.as_ref().and(input.group.abort.as_ref());
     let was_unfit = abort.is_some_and(|abort| abort.replicas.contains_key(&candidate));
     let since = came_back_at.max(was_unfit.then_some(memory.took_over_at))?;

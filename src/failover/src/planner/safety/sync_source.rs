@@ -19,7 +19,7 @@ pub(crate) fn is_safe_sync_source(group: &Group, primary: &InstanceInfo, copier:
 /// Whether the primary has lost keys: it has none, and the group or the other instance has some that clients did not delete.
 pub(crate) fn has_lost_data(group: &Group, primary: &InstanceInfo, copier: Option<&InstanceInfo>) -> bool {
     let has_keys = group.primary_member().is_some_and(|member| member.non_empty);
-    // Keys that the other instance is loading are not counted yet.
+    // A loading instance may have keys that INFO does not count yet.
     let others_have = has_keys || copier.is_some_and(|copier| copier.keys > 0 || copier.loading);
     let were_deleted = || copier.is_some_and(|copier| has_all_sent_data(group, primary, copier));
     primary.keys == 0 && others_have && !was_promoted(group, primary) && !were_deleted()
@@ -30,7 +30,7 @@ pub(crate) fn has_lost_data(group: &Group, primary: &InstanceInfo, copier: Optio
 fn was_promoted(group: &Group, primary: &InstanceInfo) -> bool {
     group.last_promotion().is_some_and(|last| match &last.to_run_id {
         Some(promoted) => *promoted == primary.run_id && promoted.is_real(),
-        // Recorded by an earlier release.
+        // Earlier releases did not record the promoted run id, so compare the forks.
         None => last.fork.is_some() && last.fork == Fork::of(primary),
     })
 }
@@ -68,7 +68,7 @@ pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, addr
 /// Whether the primary has all data that the other instance ever received from it. Missing keys were then deleted, not
 /// lost.
 fn has_all_sent_data(group: &Group, primary: &InstanceInfo, copier: &InstanceInfo) -> bool {
-    // What a master has after it left the present timeline of the primary are its own writes.
+    // Compare a master at its fork from the primary's timeline: later writes are its own, not received ones.
     let left = copier.fork_position().filter(|_| copier.role == Role::Primary);
     let left = left.filter(|fork| primary.lineage.as_ref().is_some_and(|ours| ours.replid == fork.replid));
     let Some((received, sent)) = left.or_else(|| copier.position()).zip(primary.position()) else {

@@ -63,8 +63,7 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
             facts_at,
             reading,
         } => (info, facts_at, reading),
-        // The candidate is a master because the old primary had stepped down, so the old primary is not needed any
-        // more.
+        // The candidate was promoted only after the old primary stepped down, so the old primary is no longer needed.
         OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess if promoted_by_this_failover => {
             return PromotionGate::Open;
         }
@@ -96,7 +95,7 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         poll_info(builder, failover.candidate);
         return PromotionGate::Wait;
     }
-    // Its own FAILOVER, and older versions of cfgserver, make it a replica of the candidate.
+    // Redis's own FAILOVER, and older versions of cfgserver, make the old primary a replica of the candidate.
     let has_stepped_down = info.has_stepped_down() || info.primary == Some(failover.candidate);
     match info.role {
         Role::Replica if has_stepped_down && promoted => PromotionGate::Open,
@@ -113,7 +112,7 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         Role::Primary if promoted => {
             PromotionGate::Abort("is still a master, and the candidate was promoted by hand".into())
         }
-        // The end of the failover may take time to commit. Until then no writes are paused again.
+        // Past the deadline, do not pause writes again while the abort is being committed.
         Role::Primary if !attempt.promote_sent && builder.now >= deadline(builder, failover, attempt) => {
             PromotionGate::Wait
         }
@@ -154,7 +153,7 @@ fn deadline(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAt
         .filter(|since| *since >= attempt.entered_at);
     let deadline = match since {
         Some(since) => since.plus(STEP_DOWN_MS),
-        // Before the pause the candidate gets time to catch up.
+        // A lagging candidate gets extra time to catch up before writes are paused.
         None if behind(builder, failover, attempt).is_some() => attempt.entered_at.plus(CATCH_UP_MS + STEP_DOWN_MS),
         None => attempt.entered_at.plus(STEP_DOWN_MS),
     };
@@ -248,7 +247,7 @@ fn step_down(
         }
         (Order::Yield { .. }, Some(Err(OrderFailure::Refused(text)))) => PromotionGate::Abort(text),
         (Order::Yield { .. }, Some(Err(_))) => order_own_failover(builder, failover, run_id, info, "no answer"),
-        // The order had no effect. The pause may have run out meanwhile, so it is ordered again first.
+        // The old primary is still a master, and its pause may have expired, so pause it again before retrying.
         (Order::StepDown { .. }, Some(Err(_))) => {
             builder.order(primary, run_id, Order::Pause { ms: PAUSE_MS });
             PromotionGate::Wait

@@ -104,7 +104,7 @@ fn observe(builder: &mut PlanBuilder<'_>) {
 fn prepare(builder: &mut PlanBuilder<'_>) {
     builder.open_links_early();
     if let Some(alarm_at) = builder.state.alarm_at {
-        // One node may have been cut off from the primary for hours: the alarm alone can be old.
+        // The alarm can be hours old if one node was partitioned from the primary, so the outage's start counts too.
         let fresh_since = builder.state.agreed_at.map_or(Instant(0), fresh_since);
         builder.refresh_info_since(fresh_since.max(alarm_at));
     }
@@ -130,11 +130,11 @@ pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> 
 /// Handles a primary that is down: opens a failover, or commits the outage with the reason why each
 /// replica is ineligible.
 fn outage(builder: &mut PlanBuilder<'_>) {
-    // The address stays: the brake does not count this as a switch, and no replica is selected.
+    // Reinstating keeps the address, so it needs neither the brake on flapping nor a replica selection.
     if let Some((candidate, run_id)) = reinstate::primary_stuck_in_failover(builder) {
         return open(builder, FailoverKind::Automatic, candidate, run_id);
     }
-    // A master that has gone on since the backup has writes that no candidate has.
+    // After a restore, first look for a master that took writes since the backup: no candidate has them.
     if let Some(command) = builder.group.unproven.then(|| after_restore::plan(builder)).flatten() {
         return builder.propose(command);
     }
@@ -149,11 +149,11 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         builder.wake_by(builder.now.plus(held_ms));
         return;
     }
-    // The votes may be from before a switch by hand.
+    // The Down votes may predate a manual switch, so adopt that switch instead of failing over.
     if let Some(command) = adopt::followed_by_primary(builder) {
         return builder.propose(command);
     }
-    // A demoted primary is no agreed outage: INFO of its replicas was read when the new role was noticed.
+    // A demoted primary has no `agreed_at`, and needs no wait: the replicas' INFO was read when its role changed.
     let agreed_at = builder.state.agreed_at;
     if agreed_at.is_some_and(|at| waits_for_info(builder, fresh_since(at), at.plus(FRESH_INFO_MS))) {
         return;
@@ -163,7 +163,8 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         return;
     }
     let selection = select(builder.input, builder.state, SelectionPurpose::Outage, builder.now);
-    // An operator ends the wait. Replicas that were pointed at the promoted one are in sync again, and would be selected.
+    // An operator can end the wait by promoting a replica. Adopt it even if there is a candidate: replicas that were
+    // pointed at it are in sync again, and would be selected instead.
     let has_waited = |abort: &AbortedFailover| {
         builder
             .group
@@ -202,7 +203,7 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     if let Some((_, Some(until))) = selection.wait() {
         builder.wake_by(builder.now.plus(until.0.saturating_sub(builder.input.times.log.0)));
     }
-    // Committed before a hand-over: only then the other nodes report the replicas that they would promote.
+    // Commit the outage before any leadership transfer: only then do other nodes report their candidates.
     announce_outage(builder, &selection);
     if builder.has_proposal() {
         return;
@@ -335,7 +336,7 @@ pub(crate) fn demoted(builder: &mut PlanBuilder<'_>) -> DemotionStatus {
         builder.wake_by(due);
         return DemotionStatus::Wait;
     }
-    // Needs a recent report from after the wait, and INFO of the replicas that is as fresh.
+    // Confirm the demotion with recent INFO from after the wait, and read the replicas' INFO at the same time.
     let fresh = due.max(builder.now.minus(DEMOTED_FRESH_MS));
     builder.open_links_early();
     builder.refresh_info_since(fresh);

@@ -42,7 +42,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover) {
             Some(twin) => super::twin::promote(builder, failover, &attempt, &info, twin),
         },
         CandidateStatus::Lost(why) => abort(builder, failover, FailoverAbortReason::Candidate(why)),
-        // The primary is healthy: the failover is undone instead of looking for another way.
+        // In a switchover the primary is healthy, so abort instead of looking for a node that reaches the candidate.
         CandidateStatus::Unreachable { why, .. } if is_coordinated(failover) => {
             abort(builder, failover, FailoverAbortReason::Candidate(why))
         }
@@ -112,15 +112,14 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
     if restarted(builder, failover, attempt) {
         return CandidateStatus::Lost("restarted".into());
     }
-    // An order from before this stage counts as well, such as the end of a pause from when the candidate was the
-    // primary.
+    // Also wait for orders from before this stage, such as an unpause from when the candidate was the primary.
     if builder.order_in_flight(candidate) {
         return CandidateStatus::Wait;
     }
     if copied_other_data(builder, failover) {
         return CandidateStatus::Lost("copied other data".into());
     }
-    // Its own data is deleted while a copy is loaded.
+    // Redis discards the candidate's data when it loads the RDB of a full resync.
     let newest = builder.info(candidate);
     if newest.is_some_and(|(info, _)| identity::is_loading_resync(&info)) {
         return CandidateStatus::Lost("loading its data".into());
@@ -141,8 +140,7 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         }
         OrderLinkStatus::Ready { .. } => CandidateStatus::Ready,
         OrderLinkStatus::NotYet => {
-            // The old primary is fenced meanwhile. A coordinated failover pauses no writes before the candidate is
-            // reached.
+            // Fence the old primary while connecting. A coordinated failover must reach the candidate first.
             if !is_coordinated(failover) {
                 fence(builder, failover, attempt);
             }
@@ -203,7 +201,7 @@ fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, info: &Instance
     let its = info.lineage.as_ref();
     let known = [member.lineage.as_ref(), builder.group.primary_lineage()];
     let kept = its.is_none() || known.into_iter().any(|known| related(its, known));
-    // Some servers show no origin after a promotion.
+    // Some servers report no second replication id after a promotion, so a missing one proves nothing.
     let has_other_origin = its.is_some_and(|its| its.replid2.is_some());
     member.non_empty && !kept && (info.keys == 0 || has_other_origin)
 }

@@ -47,7 +47,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &B
         .iter()
         .map(|(address, step)| (*address, now_at(address, *step)))
         .collect_map();
-    // A replica that has more than the new primary would lose that.
+    // Repoint nothing while the new primary is suspect: a replica with more data would lose it in the resync.
     if builder.group.config.mode == GroupMode::Manage && !returned_primary::is_suspected(builder) {
         reconfigure_old_primary(builder, failover, &steps);
         reconfigure_replicas(builder, failover, &steps);
@@ -84,7 +84,7 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
     if unreachable(builder, address) {
         return step;
     }
-    // An old primary that stepped down before the switch follows already, but its clients must still be disconnected.
+    // An old primary that stepped down may already replicate, but still needs the order that disconnects its clients.
     let order = follow_order(builder, address);
     let no_follow_order = !matches!(
         order,
@@ -93,7 +93,7 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
     if step == ReconfStep::Waiting && no_follow_order && stepped_down(builder, address) {
         return step;
     }
-    // The order was sent while the bridge was out of reach. It ends the replication from the bridge.
+    // An order sent while the bridge was unreachable takes the replica off it, so its link there no longer counts.
     let seen = builder.info(address);
     let is_leaving = match order {
         ReconfigureOrderStatus::InFlight | ReconfigureOrderStatus::Accepted { .. } => true,
@@ -105,7 +105,7 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
     match behind_bridge(builder, address) {
         _ if is_leaving => {}
         BridgeLinkStatus::InSync => return ReconfStep::Done,
-        // One that cannot load the copy of its bridge would keep the failover open. A later repair looks after it.
+        // A replica that cannot sync from its bridge would keep the failover open. Leave it to a later repair.
         BridgeLinkStatus::Disconnected if builder.now.since(builder.attempt().entered_at) >= SENT_MS_MAX => {
             return ReconfStep::GivenUp;
         }
@@ -119,7 +119,7 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
         let is_too_old = needs_upgrade(builder.group, builder.input.sightings, address).is_some();
         return match synced {
             true => ReconfStep::Done,
-            // It begins a copy again and again that it cannot load.
+            // The replica's release cannot load the primary's RDB, so it would resync forever.
             false if is_too_old && builder.now.since(entered_at) >= TOO_OLD_MS => ReconfStep::GivenUp,
             false => ReconfStep::InProgress,
         };
@@ -128,13 +128,13 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
         ReconfigureOrderStatus::Refused => ReconfStep::GivenUp,
         ReconfigureOrderStatus::Accepted { at } if builder.now.since(at) >= SENT_MS_MAX => ReconfStep::GivenUp,
         ReconfigureOrderStatus::Accepted { .. } => step.max(ReconfStep::Sent),
-        // A former leader sent the order, or the replica followed once and was then reconfigured by another order.
+        // A former leader sent the order, or another order has since repointed the replica. Stop waiting for it.
         ReconfigureOrderStatus::None | ReconfigureOrderStatus::Failed { .. } | ReconfigureOrderStatus::InFlight
             if step > ReconfStep::Waiting && builder.now.since(entered_at) >= SENT_MS_MAX =>
         {
             ReconfStep::GivenUp
         }
-        // It gets no order, and `status` leaves its keys to an operator only when no failover is open.
+        // A replica with the only keys gets no order, and `status` reports it only after the failover ends.
         ReconfigureOrderStatus::None
             if has_the_only_keys(builder, address) && builder.now.since(entered_at) >= SENT_MS_MAX =>
         {
@@ -157,14 +157,14 @@ fn stepped_down(builder: &PlanBuilder<'_>, address: Address) -> bool {
 }
 
 fn follows(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
-    // An instance whose own FAILOVER does not end still holds writes back.
+    // An instance that is stuck in its own FAILOVER reports the replica role, but still blocks writes.
     if info.role != Role::Replica || info.failing_over == Some(true) {
         return false;
     }
     match info.primary {
         Some(primary) => primary == builder.group.primary,
-        // It follows a host name, so the replication id decides. Only the newer id of the new primary counts: replicas
-        // of the old primary have the older one.
+        // The replica points at a host name, so the replication id decides. Compare only the new primary's newer id:
+        // replicas of the old primary have the older one.
         None => info.primary_link_up && same_replid(info.lineage.as_ref(), builder.group.primary_lineage()),
     }
 }
@@ -186,7 +186,7 @@ fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> BridgeLinkStatu
     else {
         return BridgeLinkStatus::NotBridged;
     };
-    // The new primary may need each of them before it accepts writes.
+    // Bypass the bridge: the new primary may need every replica directly attached before it accepts writes.
     let primary = builder.info(builder.group.primary);
     if builder.group.counts_replicas(primary.as_ref().map(|(info, _)| &**info)) {
         return BridgeLinkStatus::NotBridged;
@@ -258,10 +258,10 @@ fn reconfigure_old_primary(builder: &mut PlanBuilder<'_>, failover: &Failover, s
     let Some(paused) = builder.state.paused.clone().filter(|paused| paused.address == address) else {
         return;
     };
-    // The order has disconnected its clients; the pause may still hold up its replication link.
+    // Unpause once the order has disconnected the old primary's clients: the pause may stall its replication.
     let reconfigured = steps.get(&address).is_none_or(|step| *step > ReconfStep::Waiting);
     let settled = reconfigured || matches!(follow_order(builder, address), ReconfigureOrderStatus::Refused);
-    // A new leader knows of the pause from the log, and may have no connection yet.
+    // A new leader knows of the pause from the log, and may have no connection to the old primary yet.
     let reachable = failover.kind != FailoverKind::Coordinated
         || matches!(builder.link(address, &paused.run_id), OrderLinkStatus::Ready { .. });
     if settled && reachable && builder.group.members.contains_key(&address) && !builder.order_in_flight(address) {
@@ -275,7 +275,7 @@ fn reconfigure_replicas(builder: &mut PlanBuilder<'_>, failover: &Failover, step
         let ordered = matches!(step, ReconfStep::Sent | ReconfStep::InProgress);
         (ordered && !unreachable(builder, address)) || builder.order_in_flight(address)
     };
-    // It may be copying already: it keeps its slot, and gets the order again.
+    // A replica whose reply was lost may already be syncing, so it keeps its slot and gets the order again.
     let in_doubt = |address: Address, step: ReconfStep| {
         let maybe_done = matches!(
             follow_order(builder, address),
@@ -297,7 +297,7 @@ fn reconfigure_replicas(builder: &mut PlanBuilder<'_>, failover: &Failover, step
         .map(|(address, step)| (*address, *step))
         .collect();
     for address in again {
-        // Another replica may have got the slot while this one was out of reach.
+        // Another replica may have taken the slot while this one was unreachable.
         if slots > 0 {
             reconfigure(builder, failover, address, ReconfStep::Waiting);
             slots -= 1;
@@ -378,7 +378,7 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
 fn watch_progress(builder: &mut PlanBuilder<'_>, steps: &BTreeMap<Address, ReconfStep>) {
     let moving = |address: Address, step: ReconfStep| match step {
         ReconfStep::Sent | ReconfStep::InProgress => true,
-        // The new primary may get keys at any moment.
+        // Keep polling: this replica can be repointed as soon as the new primary has keys.
         ReconfStep::Waiting => has_the_only_keys(builder, address),
         ReconfStep::Done | ReconfStep::GivenUp => false,
     };

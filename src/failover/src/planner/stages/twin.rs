@@ -101,7 +101,7 @@ fn second(
     };
     let is_of_stage = facts_at >= attempt.entered_at;
     if is_of_stage && info.role == Role::Primary {
-        // By the order of a former leader.
+        // A former leader has already promoted the twin.
         return TwinStatus::Promoted(info);
     }
     let has_all = Fork::of(first).is_some_and(|fork| info.replica_offset + 1 >= fork.first);

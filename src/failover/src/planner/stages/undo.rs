@@ -42,9 +42,9 @@ fn undo(builder: &mut PlanBuilder<'_>, failover: &Failover) -> Undone {
     };
     match builder.link(primary, &run_id) {
         OrderLinkStatus::Ready { .. } => {}
-        // A pause ends with its process.
+        // The old primary's process is gone, and its pause with it.
         OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess => return Undone::Yes,
-        // The next failover does not wait for an old primary that may be dead.
+        // Do not make the next failover wait for an old primary that may be dead.
         OrderLinkStatus::NotYet if builder.input.outage_agreed() => return Undone::Yes,
         OrderLinkStatus::NotYet => return Undone::NotYet,
     }

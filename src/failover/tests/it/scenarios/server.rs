@@ -176,7 +176,7 @@ impl Server {
         if !keeps_data || self.is_dragonfly() {
             self.fresh_lineage();
         } else if self.disk == Disk::AppendOnly {
-            // The file has every write, and no replication id.
+            // The AOF has every write, but no replication id.
             self.fresh_lineage();
             (self.offset, self.second_offset, self.has_backlog) = (0, 0, false);
         }

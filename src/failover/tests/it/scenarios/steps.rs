@@ -239,7 +239,7 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
         ("priority", [priority]) => server.priority = number(priority),
         ("refuse", text) => server.refuses = Some(text.join(" ")),
         ("drop", []) => server.drops = true,
-        // Its own FAILOVER has come so far that only the target can end it.
+        // The server's own FAILOVER has reached the stage at which only the target can end it.
         ("held-up-for", [target]) => {
             server.become_replica(address(target), now);
             server.failing_over = Some((address(target), u64::MAX));

@@ -289,7 +289,7 @@ fn without_a_position_a_primary_stays_unless_it_loaded_nothing() {
     assert!(is_replaced(false, |_, _| {}), "no keys and no changes");
     assert!(!is_replaced(false, |_, replica| replica.volatile_keys = replica.keys));
     assert!(!is_replaced(false, |primary, _| primary.unsaved_changes = 100));
-    // Without persistence it still loads the file of its last full sync. The replica has 100 keys.
+    // A primary without persistence still loads the RDB of its last full sync. The replica has 100 keys.
     assert!(is_replaced(true, |primary, _| (
         primary.keys,
         primary.unsaved_changes

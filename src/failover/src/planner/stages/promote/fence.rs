@@ -141,7 +141,7 @@ pub(crate) fn pause(
             if facts_at >= attempt.entered_at {
                 return WritePauseStatus::NoPrimary;
             }
-            // The instance may have been promoted since that INFO.
+            // That INFO predates this stage, and the instance may have been promoted since.
             if !reading {
                 builder.act(Action::ReadInfo(primary));
             }
