@@ -71,7 +71,8 @@ impl HostShards {
             self.nodes += 1;
             self.down += usize::from(node.down_ms().is_some());
             self.back += usize::from(is_new && fault.is_none());
-            // One that is off already is no obstacle. The others are on record by their processes, which show the reboot.
+            // A node that is already down does not block the drain. The others need their run ids recorded first,
+            // because a new run id is what shows the reboot.
             let is_off = drain.is_active() && node.down_ms().is_some();
             let is_recorded = run_id == cluster.nodes.get(id).and_then(|known| known.run_id.as_ref());
             let fault = fault
@@ -92,7 +93,7 @@ fn out_of_sync(picture: &RedisClusterSnapshot, id: &ClusterNodeId, node: &Observ
     let Some(of_primary) = primary.info() else {
         return Some("the primary of its shard is not responding");
     };
-    // An older release cannot copy before its upgrade, for which the host may be drained.
+    // An older release cannot sync until it is upgraded, and the upgrade may be the reason for the drain.
     let can_copy = info.release.can_load_data_of(&of_primary.release);
     (primary_id != id && can_copy && !node.is_in_sync_with(primary)).then_some("it is not in sync")
 }

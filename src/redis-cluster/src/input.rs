@@ -59,7 +59,7 @@ impl<'a> ClusterInput<'a> {
     }
 
     pub(super) fn missing_primary_except(&self, is_exempt: impl Fn(ShardNumber) -> bool) -> Option<String> {
-        // A former primary that is back has old keys, and claims their slots.
+        // A returned former primary has outdated keys, and claims their slots until it learns of its successor.
         let mut nodes = self
             .snapshot
             .nodes
@@ -129,7 +129,7 @@ impl<'a> ClusterInput<'a> {
         if let Some(why) = self.unresolved_name() {
             return Some(why);
         }
-        // A node that has just died looks like one that only cfgserver cannot reach, until its neighbours suspect it.
+        // A node that has just died looks like one that only cfgserver cannot reach, until its peers suspect it.
         let is_reached_by_others = |node: &ObservedClusterNode| {
             !node.is_suspected && node.unreachable_ms().is_none_or(|ms| ms >= 2 * self.election_ms())
         };

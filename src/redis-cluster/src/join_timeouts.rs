@@ -54,7 +54,7 @@ impl JoinTimeouts {
             let Some(own) = own.filter(|own| own.view.id == *id) else {
                 continue;
             };
-            // A handshake that gets no reply ends, and is ordered again.
+            // An unanswered handshake expires and is ordered again, so keep the timer running between attempts.
             let was_meeting = before.contains_key(&(id.clone(), JoinStage::Meeting));
             for (stage, limit_ms) in stages(picture, own, was_meeting) {
                 let key = (id.clone(), stage);
@@ -94,7 +94,7 @@ fn stages(picture: &RedisClusterSnapshot, own: &ClusterNodeReport, was_meeting: 
     };
     let is_fed = |its: &ClusterNodeReport| its.view.own.primary.as_ref() == source && its.instance_info.primary_link_up;
     let others = picture.reachable_nodes().filter(|(_, its)| is_fed(its)).count();
-    // A replica that waits for a running snapshot shows only at its primary.
+    // A replica that waits for a running snapshot is visible only in its primary's list of replicas.
     let is_connected =
         own.instance_info.is_syncing_or_loading() || primary.replicas.len() + primary.named_replicas.len() > others;
     let syncing = (JoinStage::Syncing, SYNC_MS + primary.memory.used / SYNC_BYTES_PER_MS);

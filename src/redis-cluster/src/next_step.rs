@@ -117,7 +117,7 @@ impl ClusterOrder {
 }
 
 fn with_slots(command: &str, slots: &Slots) -> Vec<String> {
-    // Redis 6 has no ranges.
+    // List every slot: Redis 6 has no commands that take slot ranges.
     let slots = slots.iter().map(|slot| slot.to_string());
     command.split(' ').map(str::to_owned).chain(slots).collect()
 }
@@ -197,7 +197,7 @@ impl OrderKind {
                 Self::CopyAgain(_) | Self::ReleaseWrites => is_replica,
                 Self::Migrate { .. } | Self::CancelMigration(_) | Self::Inherit { .. } | Self::BumpEpoch => !is_replica,
                 Self::Reset => is_replica || info.keys == 0,
-                // A replica that has won its election meanwhile needs the pause most.
+                // `HoldWrites` accepts any role: a replica that has just won its election needs the pause most.
                 Self::HoldWrites | Self::Meet { .. } | Self::Forget(_) => true,
             }
     }

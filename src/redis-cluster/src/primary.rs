@@ -94,7 +94,7 @@ pub(super) fn promotion_blocker(
 fn late_gossip(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId) -> Option<&'static str> {
     let picture = input.snapshot;
     let ((primary_id, primary), node) = (picture.primary(shard)?, picture.nodes.get(id)?);
-    // A voter that takes it for a primary, or for failed, does not answer its request.
+    // A voter ignores the vote request of a node that it considers a primary, or failed.
     let knows_it = |voter: &ClusterNodeReport| {
         voter
             .view
@@ -218,14 +218,14 @@ pub(super) fn cooldown_ms(input: &ClusterInput<'_>, shard: ShardNumber, replica:
     if never_moved || releases.all(|release| release.has_no_election_cooldown()) {
         return 0;
     }
-    // Replicas connect anew after each promotion. So their connections tell a node of cfgserver what happened before its start.
+    // Replicas reconnect after each promotion, so their connection ages date promotions from before cfgserver started.
     let (youngest_ms, oldest_ms) = of_primary.replica_ages.unwrap_or_default();
     let left = |timeouts: u64, age_ms: DurationMs, defect| match defects::is_on(defect) {
         true => 0,
         false => input.election_ms().saturating_mul(timeouts).saturating_sub(age_ms),
     };
     let of_replica = left(4, replica.role_ms.max(youngest_ms), Mutation::ShardMovesBackTooSoon);
-    // The longer wait would cover the shorter one, and hide that defect.
+    // With the injected defect, skip the longer wait too: it would cover the shorter one and hide the defect.
     let is_skipped = defects::is_on(Mutation::ShardMovesOnTooSoon) && !own.info.has_requested_votes;
     let of_replica = if is_skipped { 0 } else { of_replica };
     of_replica.max(left(2, primary.role_ms.max(oldest_ms), Mutation::ShardMovesOnTooSoon))
@@ -275,7 +275,7 @@ fn destination<'a>(input: &ClusterInput<'a>, shard: ShardNumber) -> Option<Resul
     let is_replaced = work.replacing.as_ref().is_some_and(|replacing| replacing.old == *id);
     if is_replaced || input.is_drained(primary.address) {
         let all = ranked_candidates(input, shard, ShardMovePurpose::Leave);
-        // An operator's choice goes first.
+        // Prefer the replica that an operator has chosen, if it is eligible.
         let wished = work.wishes.get(&shard).map(|wish| &wish.to);
         let mut fit = all.iter().filter(|(.., against)| against.is_none()).map(|(id, ..)| *id);
         let best = fit.clone().find(|id| Some(*id) == wished).or_else(|| fit.next());
@@ -380,15 +380,15 @@ pub(super) fn follow_up(input: &ClusterInput<'_>, moving: &ShardMove, was_ordere
     let mut work = input.work();
     work.moving = None;
     if is_left {
-        // The same shard would be first again, and no other move would begin.
+        // For the injected defect, drop the wish, or this shard would be chosen again and no other move would begin.
         work.wishes.remove(&moving.shard);
     }
     if let Some(recovery) = &mut work.recovery {
         recovery.promoted_at = Some(input.times.log);
     }
-    // A former leader may have died before its order. That has cost nothing, and the move can begin again.
+    // A former leader may have died before sending the order. No election ran then, so retry without a backoff.
     let was_tried = was_ordered || input.epoch() != moving.epoch;
-    // The primary died meanwhile, and another replica won its failover. That says nothing against the next switchover.
+    // If the primary died meanwhile and another replica won the election, the next switchover needs no backoff.
     let primary = picture.primary(moving.shard).and_then(|(_, primary)| primary.report());
     let was_overtaken = primary.is_some_and(|primary| primary.view.own.epoch > moving.epoch);
     if is_promoted {
@@ -415,7 +415,7 @@ pub(super) fn follow_up(input: &ClusterInput<'_>, moving: &ShardMove, was_ordere
 /// Removes placement goals that are fulfilled, or never will be.
 pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let picture = input.snapshot;
-    // While slots have no owner, a node can seem to have left its shard.
+    // While some slots have no owner, a node can wrongly appear to have left its shard.
     let has_left = |shard: ShardNumber, id: &ClusterNodeId| {
         picture.uncovered.is_empty() && picture.nodes.get(id).is_none_or(|node| node.shard != Some(shard))
     };

@@ -125,7 +125,7 @@ fn stands(input: &ClusterInput<'_>, replica: &ClusterNodeReport) -> bool {
         .instance_info
         .primary_link_down_ms
         .is_some_and(|ms| ms <= valid_ms);
-    // Nodes never mark a primary as failed whose address another node has taken.
+    // Redis never marks a primary as failed once another node has taken its address, so no election starts.
     let primary = replica.view.own.primary.as_ref().and_then(|id| replica.view.line(id));
     let can_fail = primary.is_some_and(|line| line.address.is_some() || line.failing == FailureFlag::Failed);
     replica.settings.replica_no_failover != Some(true) && (factor == 0 || is_recent) && can_fail
@@ -142,7 +142,7 @@ pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
         return ClusterDecision::Blocked("waiting for the nodes to find each other".to_owned());
     };
     let picture = input.snapshot;
-    // A primary that a replica still hears would go on taking writes beside its successor.
+    // A primary that other nodes still reach would keep accepting writes alongside its successor.
     if let Some((shard, ..)) = left.iter().find(|(shard, ..)| {
         picture
             .primary(*shard)
@@ -153,7 +153,7 @@ pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
     if !picture.has_majority() || defects::is_on(Mutation::TakeoverWithMajority) {
         return primary::begin(input, input.work(), shard, to, PromotionKind::Takeover);
     }
-    // Two elections at the same moment split the votes.
+    // Let Redis's own elections finish first: two simultaneous elections split the votes.
     let is_early = wanted.promoted_at.is_some_and(|at| input.since(at) < ELECTIONS_MS);
     if is_early && left.iter().any(|(.., replica)| stands(input, replica)) {
         return ClusterDecision::Blocked("waiting for the other shards to elect their primaries".to_owned());
@@ -201,7 +201,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let Some(ended) = work.recovery.take().filter(|ended| ended.heir.is_some()) else {
         return;
     };
-    // The nodes of an abandoned shard are forgotten.
+    // Retire the dead nodes of the abandoned shard, so that the other nodes forget them.
     let nodes = input.snapshot.nodes.iter().filter(|(_, node)| node.shard.is_none());
     for (id, node) in nodes.filter(|(_, node)| node.down_ms().is_some()) {
         let primary = input
@@ -262,7 +262,7 @@ pub(super) fn repair_addresses(input: &ClusterInput<'_>) -> ClusterDecision {
         };
         return ClusterDecision::order(lost_by(picture, answers).map(meet).collect());
     }
-    // A primary that is back empty must not be copied: the replica may have the last data.
+    // Do not point a replica at a primary that came back empty: the replica may have the last copy of the data.
     let keeps_data = |replica: &ClusterNodeReport, primary: &ObservedClusterNode| {
         replica.instance_info.keys == 0 || primary.info().is_some_and(|info| info.keys > 0 && !info.loading)
     };

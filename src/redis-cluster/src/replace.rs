@@ -174,7 +174,7 @@ fn clear_retired(input: &ClusterInput<'_>) -> Option<ClusterDecision> {
 
 /// Has the nodes that still list a node forget it.
 fn forget(input: &ClusterInput<'_>, id: &ClusterNodeId) -> Option<ClusterDecision> {
-    // A node refuses to forget the primary that it copies.
+    // Redis refuses `CLUSTER FORGET` for a replica's own primary.
     let lists_it = |(_, answers): &(&ObservedClusterNode, &ClusterNodeReport)| {
         answers.view.others.contains_key(id) && answers.view.own.primary.as_ref() != Some(id)
     };
@@ -192,7 +192,7 @@ fn may_reset(input: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
     let picture = input.snapshot;
     let primary = retired.view.own.primary.as_ref();
     let shard = primary.and_then(|primary| picture.nodes.get(primary)?.shard);
-    // A spare that has failed to join has never had data.
+    // A spare that failed to join never synced, so it is safe to reset even if the shard has no other replica.
     let was_synced = retired.instance_info.primary_link_up || retired.instance_info.primary_link_down_ms.is_some();
     let mut planned = input.cluster.work.slots.iter();
     let leaves = planned.any(|slots| slots.plan.leaving.contains_key(&retired.view.id));
@@ -217,7 +217,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
         let mut nodes = picture.nodes.values();
         nodes.any(|node| node.report().is_none_or(|its| its.view.others.contains_key(id)))
     });
-    // Redis can elect a replaced node before it is forgotten. It has the data of its shard then, and stays.
+    // Redis can elect a replaced node before it is forgotten. That node then has the shard's data, and must stay.
     let is_elected = |id: &ClusterNodeId| {
         let lines = picture
             .reachable_nodes()
@@ -239,7 +239,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
         && (spare.is_none() || join_blocker(input, replacing.spare_address, Some(replacing.shard)).is_some());
     let has_died = joined.is_some_and(|node| node.down_ms().is_some()) && !picture.is_primary(&replacing.spare);
     let has_no_shard = picture.uncovered.is_empty() && !picture.shards.contains_key(&replacing.shard);
-    // There is one replacement at a time, and other shards may wait for theirs.
+    // Abort if the shard has no primary to sync from: only one replacement runs at a time, and others may be waiting.
     let has_no_source = input.is_stuck(replacing.shard);
     let is_empty = spare.is_some_and(|spare| spare.instance_info.keys == 0 && !spare.instance_info.loading);
     let is_late = input.has_failed_to_join(&replacing.spare, replacing.spare_address);
@@ -247,7 +247,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
         retire(work, &replacing.spare, replacing.spare_address);
     }
     if picture.is_primary(&replacing.spare) {
-        // Redis has elected it meanwhile. The old node stays until the shard has another copy.
+        // Redis has elected the spare meanwhile. Keep the old node until the shard has another replica.
         work.replacing = None;
     }
     if is_needless || is_unfit || has_died || has_no_shard || has_no_source || is_late {

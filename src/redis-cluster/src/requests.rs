@@ -229,7 +229,7 @@ impl<'a> ClusterPreflight<'a> {
             spreads: false,
         };
         self.work.wishes.insert(shard, wish);
-        // The operator's choice stays when a drained host is back.
+        // The operator's choice is final: do not move the primary back when a drained host returns.
         self.work.taken.remove(&shard);
     }
 

@@ -64,7 +64,7 @@ impl LastAnswers {
     }
 
     fn update(&mut self, answers: &Arc<ClusterNodeReport>) {
-        // Each promotion gives the shard a new epoch, so that none is missed between two questions.
+        // Compare the epoch too: every promotion raises it, so a role that changed back between two polls is noticed.
         let role = |answers: &ClusterNodeReport| (answers.view.own.primary.clone(), answers.info.own_epoch);
         if role(&self.answers) != role(answers) {
             self.role_since = answers.at;

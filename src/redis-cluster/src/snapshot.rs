@@ -65,7 +65,7 @@ pub fn build_snapshot(cluster: &RedisCluster, sightings: &mut ClusterSightings, 
     let timeouts = picture.nodes.values();
     let timeouts = timeouts.filter_map(|node| node.last.as_ref()?.settings.node_timeout_ms);
     picture.node_timeout_ms = timeouts.max().unwrap_or(NODE_TIMEOUT_MS);
-    // Another instance answers at the address of a node that has lost its files.
+    // A node that has lost its files answers at the same address under a new id.
     let is_stranger = |address: &Address| {
         seen.answers_at(*address)
             .is_some_and(|its| !members.contains(&its.view.id))
@@ -104,7 +104,7 @@ fn members(cluster: &RedisCluster, found: &RepliesByNode<'_>) -> BTreeSet<Cluste
     let speakers: Vec<&ClusterView> = known.iter().copied().filter(speaks).collect();
     let listed = speakers.iter().flat_map(|view| view.others.keys());
     let mut members: BTreeSet<&ClusterNodeId> = listed.collect();
-    // One that all others have forgotten still lists them.
+    // A node that all others have forgotten still lists them, so its own view does not make it a member.
     let speakers_ids = speakers.iter().map(|view| &view.id);
     if !speakers_ids.clone().any(|id| members.contains(id)) {
         members.extend(speakers_ids);
@@ -147,7 +147,7 @@ fn presence(
     if let Some(Err(NodePollError::Unreadable(why))) = at_address {
         return NodeReachability::Unknown(why.clone());
     }
-    // Without a majority of primaries, a node is suspected for ever, and never counts as failed.
+    // Without a majority of primaries, Redis never marks a suspected node as failed, so count the suspicions too.
     let suspecting = others.iter().filter(|line| line.failing != FailureFlag::No).count();
     let has_failed = others.iter().any(|line| line.failing == FailureFlag::Failed) || 2 * suspecting > others.len();
     match has_failed && at_address.is_some() {
@@ -163,7 +163,7 @@ fn add_slots(picture: &mut RedisClusterSnapshot, views: &[&ClusterView]) {
         node.slots = node.slots.without(&claimed);
     }
     picture.disputed = Slots::overlapping(claims());
-    // Replicas of Valkey repeat the marks of their primaries, later.
+    // Ignore replicas: in Valkey they repeat their primary's migration marks with a delay.
     let primaries = views.iter().filter(|view| view.own.primary.is_none());
     picture.open = Slots::of(primaries.flat_map(|view| view.marks.keys().copied()));
     if !views.is_empty() {
@@ -198,7 +198,7 @@ fn add_shards(picture: &mut RedisClusterSnapshot, cluster: &RedisCluster, lines:
             continue;
         }
         let of_primary = primary_of(id).and_then(|primary| numbers.get(primary).copied());
-        // A former primary that is down or just back, and a replica that still follows it, are where they were.
+        // A former primary that is down or has just returned keeps its recorded shard, and so do its replicas.
         let stays = !node.is_up() || !node.slots.is_empty() || primary_of(id).is_some();
         let number = of_primary.or_else(|| recorded(id).filter(|_| stays));
         if let Some((number, shard)) = number.and_then(|number| Some((number, picture.shards.get_mut(&number)?))) {
@@ -232,7 +232,7 @@ fn number_primaries(
         let number = recorded(id).or_else(|| replicas.filter_map(|(replica, _)| recorded(replica)).min());
         match number.map(|number| (number, owners.get(&number))) {
             Some((number, None)) => _ = owners.insert(number, (id, node)),
-            // A former primary that is back, and has not heard of its successor yet.
+            // This is a returned former primary that has not heard of its successor yet, not a new shard.
             Some((_, Some((_, owner)))) if !Slots::overlapping([&owner.slots, &node.slots]).is_empty() => {}
             _ => new.push((id, node)),
         }
@@ -257,7 +257,7 @@ pub fn known_nodes(cluster: &RedisCluster, picture: &RedisClusterSnapshot) -> Kn
             is_primary: picture.is_primary(id),
             run_id: run_id.or_else(|| recorded?.run_id.as_ref()).cloned(),
         };
-        // Nodes are asked one after the other: during a failover a shard can seem to have no owner for a moment.
+        // Nodes are polled one by one, so a shard can briefly seem to have no owner during a failover. Keep the record.
         let keeps_role = |recorded: &&KnownNode| node.shard.is_none() && recorded.shard.is_some();
         match recorded.filter(keeps_role).filter(|_| !picture.uncovered.is_empty()) {
             Some(recorded) => (

@@ -50,7 +50,7 @@ pub(super) fn join_blocker(input: &ClusterInput<'_>, address: Address, shard: Op
     if let Some(owner) = input.state.other_owner(input.cluster, address, &view.id) {
         return Some(owner.to_string());
     }
-    // One that had other data could be promoted with that before its first copy is complete.
+    // A spare with unrelated keys could be promoted with them before its first sync completes.
     if info.keys > 0 || info.loading {
         return Some(format!("has {}", count(info.keys, "key")));
     }

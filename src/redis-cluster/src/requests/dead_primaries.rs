@@ -160,7 +160,7 @@ impl ClusterPreflight<'_> {
             ));
         }
         let mut dead = BTreeSet::new();
-        // Nodes that have lost each other take each other for dead: first they meet, then it shows who is missing.
+        // Nodes with changed addresses consider each other dead. Reconnect them first, to see which are really missing.
         if lost.is_empty() && (strayed == 0 || !picture.has_majority()) {
             dead = self.dead_primaries();
         }

@@ -83,11 +83,11 @@ pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMov
     if let Some(why) = unfit.or_else(|| memory_blocker(to.address, taker, planned.bytes_of(&there))) {
         return ClusterDecision::record(input.work_with(|slots| slots.fail(why)));
     }
-    // Sizes are estimates, and a target that evicts gives no warning: its memory is read again before half of the rest is used.
+    // Sizes are estimates, and a target evicts without warning, so limit a batch to half of its free memory.
     let half_free = free_memory(taker).filter(|_| taker.memory.evicts).map(|free| free / 2);
     let bytes_max = half_free.map_or(ATOMIC_BYTES_MAX, |half| half.clamp(1, ATOMIC_BYTES_MAX));
     let allows_atomic = work.migration(input.cluster.config.migration).allows_atomic();
-    // Redis replaces no primary without slots: a new shard gets its first one alone, and at once.
+    // Redis does not fail over a primary without slots, so a new shard quickly gets a first batch of one slot.
     let most = match to.shard {
         None => 1,
         Some(_) => planned.slots.count() / planned.bytes.div_ceil(bytes_max).max(1),
@@ -141,7 +141,7 @@ fn pause(input: &ClusterInput<'_>, batch: &SlotBatch) -> Option<ClusterDecision>
 fn move_keys(input: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
     let picture = input.snapshot;
     let [from, to] = batch.route.as_ref().map_or([None; 2], |route| ends_of(picture, route));
-    // A lost shard has no keys of slots that were checked for strays, and must not keep them open.
+    // A lost shard outside the route has no keys of slots that were checked for strays, so it must not keep them open.
     let is_apart = |shard| batch.route.is_some() && [from, to].iter().flatten().all(|end| end.shard != Some(shard));
     if let Some(why) = input.missing_primary_except(|shard| is_apart(shard) && input.is_stuck(shard)) {
         return hold_writes(input, batch, from).unwrap_or(ClusterDecision::Blocked(why));
@@ -183,7 +183,7 @@ fn hold_writes(
     let may_be_replaced = is_election_near(input.snapshot, source);
     let orders = input.snapshot.replicas(shard).filter_map(|(_, node)| {
         let answers = node.report()?;
-        // A pause also holds back what a living primary sends.
+        // Pause only if the source seems dead: a pause also blocks replication from a live primary.
         let is_cut_off = !answers.instance_info.primary_link_up || answers.view.line(dead)?.failing != FailureFlag::No;
         let release = &answers.instance_info.release;
         let needs_it = release.supports_write_pause() && !release.replicates_open_slots();
@@ -201,7 +201,7 @@ fn hold_writes(
 
 /// Whether the peers of a primary flag it about now, if its host has died. The election can then be over before the next snapshot.
 fn is_election_near(picture: &RedisClusterSnapshot, primary: &ObservedClusterNode) -> bool {
-    // They count from their first unanswered ping, which comes within half a timeout.
+    // Peers count the timeout from their first unanswered ping, which they send within half a timeout.
     let timeout_ms = picture.node_timeout_ms;
     let flagged_ms = timeout_ms.saturating_sub(SLOW_POLL_MS)..timeout_ms + timeout_ms / 2 + SLOW_POLL_MS;
     let last = primary.last.as_ref();
@@ -265,7 +265,7 @@ fn watch_migration(
         if let Some(why) = full.filter(|_| slots.ends.is_none()) {
             return ClusterDecision::record(input.work_with(|slots| slots.fail(why)));
         }
-        // Redis would try for ever.
+        // Cancel a failed migration once the cluster is stable, because Redis would retry it forever.
         let is_over = slots.ends.is_some() || one.has_failed && unrest.is_none();
         let Some(way) = its
             .instance_info
@@ -329,7 +329,7 @@ fn start(
 ) -> Option<ClusterDecision> {
     let (giver, taker) = (from.report()?, to.report()?);
     let Some(way) = giver.atomic_migration_protocol_with(taker) else {
-        // A successor runs another release, or a module was loaded.
+        // Plan the batch again: a successor runs another release, or a module was loaded, so it cannot be atomic.
         return Some(ClusterDecision::record(input.work_with(|slots| slots.batch = None)));
     };
     let kind = OrderKind::Migrate {

@@ -32,7 +32,8 @@ pub(super) fn update(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     work.contested_epochs.retain(|shard, contested| {
         picture.primary(*shard).is_some() && epoch_of(*shard).is_none_or(|epoch| epoch <= *contested)
     });
-    // The node with the highest epoch takes no new one. Only the successor is left if the source has no slots.
+    // Redis does not bump a node that already has the highest epoch, so stop waiting for that. Only the successor
+    // remains here if the source has no slots left.
     let is_highest = |shard: &ShardNumber| epoch_of(*shard) == Some(input.epoch());
     if work.contested_epochs.keys().all(is_highest) {
         work.contested_epochs.clear();

@@ -53,7 +53,7 @@ impl SlotOwners {
         let mut totals = self.totals(weights);
         let low = self.floor(&totals, aim);
         let high = percent(low, aim).max(low + 1);
-        // A slot that is wider than the band fits only while shards still lack much.
+        // Move the heaviest slots first: one that exceeds the tolerance band fits only while a shard is far below it.
         let is_wide = |slot: &usize| weights[*slot] > high - low;
         let (mut order, narrow): (Vec<usize>, Vec<usize>) = movable.iter().partition(|slot| is_wide(slot));
         order.order_by_key(|slot| std::cmp::Reverse(weights[*slot]));

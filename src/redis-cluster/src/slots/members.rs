@@ -50,7 +50,7 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
     if !picture.nodes.contains_key(&node.id) || own.view.has_handshake {
         return meets();
     }
-    // Gossip would do that too, in up to half a timeout for each hop.
+    // Introduce the new node directly: gossip would take up to half a node timeout per hop.
     let strangers = picture
         .reachable_nodes()
         .filter(|(_, its)| its.view.line(&node.id).is_none());
@@ -97,7 +97,7 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
 /// Whether a node that was replaced or has left still runs under its id.
 fn still_runs(input: &ClusterInput<'_>, id: &ClusterNodeId) -> bool {
     let mut retired = input.cluster.work.retired.iter().filter(|(other, _)| other == id);
-    // Its address is asked only from the look after its retirement on.
+    // A retired node's address is polled only from the next snapshot on. Until then, assume that the node runs.
     retired.any(|(_, address)| {
         !input.snapshot.outside.contains_key(address) || input.outside(*address).is_some_and(|its| its.view.id == *id)
     })
@@ -123,7 +123,7 @@ pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
         .filter_map(|(id, after)| Some((id, picture.nodes.get(id)?, *after)));
     let due = nodes.filter(|(id, _, after)| after.is_none_or(|shard| is_gone(input, shard)) && !picture.is_primary(id));
     for (id, node, after) in due.take(LEAVE_AT_ONCE) {
-        // A replica on a drained host is about to go away, and counts only for another one there.
+        // A replica on a drained host is about to go away, so it counts only if the leaving node is drained too.
         let stays = |(copy, other): &(&ClusterNodeId, &ObservedClusterNode)| {
             !leaving.contains_key(copy) && (!input.is_drained(other.address) || input.is_drained(node.address))
         };
@@ -238,7 +238,7 @@ pub(super) fn reattach_former_primaries(input: &ClusterInput<'_>) -> ClusterDeci
 fn has_outdated_keys(former: &InstanceInfo, successor: &InstanceInfo) -> bool {
     let continued = |info: &InstanceInfo| info.lineage.as_ref()?.replid2.clone();
     let is_older = match continued(successor) {
-        // A successor that was restarted does not show what it took over.
+        // A restarted successor no longer shows which history it took over.
         None => false,
         last if last == continued(former) => former.second_offset <= successor.second_offset,
         Some(last) => former.lineage.as_ref().is_some_and(|own| own.replid != last),

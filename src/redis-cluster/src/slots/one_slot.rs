@@ -128,7 +128,7 @@ fn taker(nodes: &[NodeSlotView], owner: usize, wish: SlotIntent) -> Option<usize
 fn go_on(nodes: &[NodeSlotView], owner: usize, taker: usize) -> SlotStep {
     let (giver, target) = (nodes[owner], nodes[taker]);
     if !target.imports || target.owner != Some(owner) {
-        // A node does not follow gossip about a slot that it imports, so it misses a failover of the owner.
+        // A node ignores gossip about a slot that it imports, so it misses a failover of the owner and must be told.
         let named = (target.owner != Some(owner)).then_some(SetSlot::Node(owner));
         let words = named.into_iter().chain([SetSlot::Importing(owner)]);
         SlotStep::Mark(words.map(|word| (taker, word)).collect())
@@ -154,7 +154,7 @@ fn settle(nodes: &[NodeSlotView], owner: usize) -> SlotStep {
     }
     let others = || nodes.iter().enumerate().filter(|(at, _)| *at != owner);
     if let Some((at, holder)) = others().find(|(_, node)| node.keys > 0) {
-        // Without a mark, a second owner would take new keys, and any other node would send `MIGRATE` on.
+        // Mark the slot first: a second owner would accept new keys, and any other node would redirect `MIGRATE`.
         return match holder.owner == Some(at) {
             true if holder.migrates != Some(Some(owner)) => SlotStep::Mark(vec![(at, SetSlot::Migrating(owner))]),
             false if !holder.imports => SlotStep::Mark(vec![(at, SetSlot::Stable), (at, SetSlot::Importing(owner))]),

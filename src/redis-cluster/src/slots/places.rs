@@ -49,7 +49,7 @@ pub(super) fn choose(input: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<V
             (why, _) => faults.push(format!("; {address} {}", why.unwrap_or_default())),
         }
     }
-    // Nodes that were added by hand, or by work that a restore has forgotten.
+    // Also use empty nodes without a shard, which were added manually or by an operation that a restore forgot.
     let idle = input
         .snapshot
         .reachable_nodes()

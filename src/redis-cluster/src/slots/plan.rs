@@ -306,7 +306,7 @@ impl<'a> SlotPlanner<'a> {
             .filter(|slot| self.pinned(*slot, is_atomic).is_none());
         let (mut full, empty): (Vec<usize>, Vec<usize>) = movable.partition(|slot| weights[*slot] > 0);
         if measure == BalanceMetric::Load {
-            // Slots with much load for their bytes go first.
+            // Move slots with a high load per byte first: they balance the most for the least data.
             let sum = |weights: &[u64]| weights.iter().copied().map(u128::from).sum::<u128>();
             let (load, bytes) = (sum(&weights), sum(&self.weights(BalanceMetric::Memory)));
             full.order_by_key(|slot| {
@@ -322,7 +322,7 @@ impl<'a> SlotPlanner<'a> {
         }
         match goal {
             SlotGoal::Even(_) => self.fill_gaps(&before, &mut owners.of_slot),
-            // Later keys are spread by the number of slots.
+            // Spread the empty slots too, because future keys are distributed by slot count.
             _ if is_resized || !owners.is_even(&vec![1; weights.len()]) => {
                 owners.rebalance(&vec![1; weights.len()], &empty, 100);
             }
@@ -373,7 +373,7 @@ impl<'a> SlotPlanner<'a> {
             }
         }
         let (mut gets, mut ms, mut atomic) = (vec![0; self.sides.len()], 0_u64, 0);
-        // Each gets one refusal, however many shards give it slots.
+        // Report each unfit target once, however many shards give it slots.
         let mut unfit_takers = BTreeSet::new();
         for ((from, to), slots) in ways {
             let sizes = || slots.iter().map(|slot| self.sizes[usize::from(*slot)]);

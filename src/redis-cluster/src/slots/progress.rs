@@ -48,7 +48,7 @@ pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
     if let Some(why) = input.missing_primary() {
         return ClusterDecision::Blocked(why);
     }
-    // Nodes disagree until all know the new ones.
+    // Finish the joins first: nodes disagree about the topology until all of them know the new nodes.
     let joins = members::join(input, &slots.plan.joining);
     if joins != ClusterDecision::Idle {
         return joins;
@@ -98,7 +98,7 @@ pub fn adopt_slot_plan(input: &ClusterInput<'_>, planned: PlannedSlots) -> Clust
     };
     let is_late = slots.rounds >= ROUNDS_MAX;
     let changes_nodes = !planned.plan.joining.is_empty() || !planned.plan.leaving.is_empty();
-    // Statistics begin anew where a slot arrives.
+    // Balance by load only once: a slot's statistics restart when it moves, so a second plan would be wrong.
     let is_once = slots.goal == SlotGoal::Even(BalanceMetric::Load) && slots.rounds > 0;
     if !planned.refused.is_empty() && !is_once {
         slots.fail(planned.refused.join("; "));

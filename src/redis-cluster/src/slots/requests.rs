@@ -87,7 +87,7 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
             shell::operand_with(name, "--keep HOST:PORT")
         )),
     }
-    // Work that waits for these slots goes on afterwards.
+    // Keep any operation that is waiting for these slots, so that it continues once they are closed.
     let mut work = work
         .cloned()
         .unwrap_or_else(|| SlotWork::new(SlotGoal::Close, input.times.log));

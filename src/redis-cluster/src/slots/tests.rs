@@ -99,7 +99,7 @@ fn shards_become_even_by_about_the_fewest_bytes() {
         let (totals, all) = (owners.totals(&weights), weights.iter().sum::<u64>());
         owners.rebalance(&weights, &Vec::from_iter(0..2_000), AIM_PERCENT);
         assert!(owners.is_even(&weights) && owners.totals(&weights)[..leaving].iter().all(|total| *total == 0));
-        // Making all exactly equal would take this.
+        // `equal` is the weight that would have to move to make all shards exactly equal.
         let mean = all / (shards + new - leaving) as u64;
         let equal: u64 = totals[leaving..].iter().map(|total| mean.saturating_sub(*total)).sum();
         let moved = (0..2_000).filter(|slot| before[*slot] != owners.of_slot[*slot]);
