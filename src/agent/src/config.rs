@@ -152,7 +152,7 @@ impl Config {
     /// Reads and validates the configuration file. Errors are single lines that say what to change.
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let content = fs::read(path).map_err(cannot("read", path))?;
-        // `agent status` shows this path, and may run in another folder than the agent.
+        // Make the path absolute: `agent status` shows it, and may run in a different directory from the agent.
         let path = std::path::absolute(path).map_err(cannot("read", path))?;
         let text = text::read(&content).map_err(|error| anyhow!("{} line {}: {error}", path.display(), error.line))?;
         Self::parse(&text, &path)

@@ -104,7 +104,7 @@ impl Delivery {
                 return;
             }
             publish(&self.board.needed, &output.needed());
-            // With a limit, because the address of a host name arrives without a new table.
+            // The wait needs a timeout, because a host name can be resolved without the table changing.
             let _ = tokio::time::timeout(RECHECK_INTERVAL, self.table.changed()).await;
         }
     }
@@ -113,7 +113,7 @@ impl Delivery {
         let table = self.table.borrow_and_update().clone();
         self.status.seen = Some(table.clone());
         let now = self.clock.now();
-        // The first table settles at once, because no other one was passed on before.
+        // The first table settles at once, because there is no earlier table to hold on to.
         self.settling.update(&table, now);
         self.pacer.changed(now);
         let outcome = output.start(&table).await;
@@ -168,7 +168,7 @@ impl Delivery {
             }
         }
         if self.pacer.due().is_some_and(|due| due <= clock.now()) {
-            // Published before as well, because a restart of the proxy can take long.
+            // Publish the status before applying too, because restarting the proxy can take a long time.
             self.publish(output);
             let permission = *self.permission.borrow();
             let holds = permission.is_some_and(|until| clock.now() < until) && permission != self.used_permission;
@@ -201,7 +201,8 @@ impl Delivery {
                 Some(reason)
             }
         };
-        // A proxy that keeps ending is restarted by its supervisor, and remains a fault of the output.
+        // Do not log a recovery for a crash-looping proxy:
+        // its supervisor restarts it, but the output still has a fault.
         if refused.is_none() && self.status.refused.is_some() && output.status().fault.is_none() {
             info!(target: "cfgserver::agent", "changes are no longer refused");
         }

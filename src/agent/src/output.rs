@@ -220,7 +220,7 @@ impl ProxyOutput {
         if let Some(proxy) = &mut self.proxy {
             proxy.resolve_hosts().await;
             proxy.update_tracked_pools(table);
-            // Before the proxy starts: without a list, BDRP refuses everybody.
+            // Write the allowlist before the proxy starts: without one, BDRP refuses every client.
             if let Some(clients) = &mut self.clients {
                 clients.update(proxy.pools_of_process(table));
             }

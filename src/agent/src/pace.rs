@@ -82,12 +82,13 @@ impl SettleFilter {
     /// Ingests the latest routing table. Returns whether there is something new to apply.
     pub fn update(&mut self, table: &RoutingTable, now: Instant) -> bool {
         self.settled.cluster.clone_from(&table.cluster);
-        // Members do not settle: they only decide which servers belong to a group, and are never written to a file.
+        // Members skip the settle delay:
+        // they only decide which servers belong to a group, and are never written to the proxy's file.
         let members_changed = self.settled.members != table.members;
         self.settled.members.clone_from(&table.members);
         let members_changed = members_changed || self.settled.owners != table.owners;
         self.settled.owners.clone_from(&table.owners);
-        // The cluster decides about pools, and paces their changes.
+        // Pools skip the settle delay too, because the cluster already paces their changes.
         let pools_changed = self.settled.pools != table.pools;
         self.settled.pools.clone_from(&table.pools);
         let remote_changed = self.settled.remote != table.remote;
@@ -116,7 +117,7 @@ impl SettleFilter {
         let (rule, settle_ms) = (self.rule, self.settle_ms);
         let (settled, shedding) = (&mut self.settled.routes, &self.settled.shedding);
         self.held.retain(|group, held| {
-            // Right after a switch no replica is in sync with the new primary yet. Reads stay where they are meanwhile.
+            // Right after a switch no replica is in sync with the new primary, so keep reading from the old replicas.
             let is_switched = |known: &&mut Route| known.primary != held.route.primary;
             if let Some(known) = settled.get_mut(group).filter(is_switched)
                 && rule == SettlePolicy::AddedReplicas
@@ -130,7 +131,7 @@ impl SettleFilter {
             let wait_ms = before.map_or(0, |before| match rule {
                 _ if has_same_addresses(before, &held.route) => 0,
                 _ if held.keeps_replicas => settle_ms,
-                // The reads need all replicas that they can move to.
+                // Do not wait while a replica sheds reads: they need every other replica at once.
                 _ if shedding.contains_key(group) => 0,
                 SettlePolicy::All => settle_ms,
                 _ if before.primary != held.route.primary => 0,
@@ -210,7 +211,7 @@ impl Pacer {
                 SwitchKind::Failover => self.pace.debounce_max_ms,
                 SwitchKind::Coordinated => self.pace.debounce_max_ms.max(COORDINATED_MS_MAX),
             };
-            // A switch that takes longer than that may never end.
+            // Bound the wait, because a switch that takes longer than `max_ms` may never end.
             (switch.began_at.plus(max_ms), max_ms)
         });
         self.expected = limits.max();
@@ -259,7 +260,8 @@ impl Pacer {
         let (first, last) = self.changes?;
         let quiet = last.plus(self.pace.debounce_ms);
         if self.is_free && self.refusals == 0 {
-            // The names lead to the new primaries already. Writing and checking the file would hold up those of the next switch.
+            // The host names already point to the new primaries.
+            // Still debounce, because writing and checking the file would delay the name updates of the next switch.
             return Some(quiet.min(first.plus(self.pace.debounce_max_ms)));
         }
         let (switched, max_ms) = self.expected.unwrap_or((quiet, self.pace.debounce_max_ms));

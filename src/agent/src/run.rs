@@ -55,8 +55,8 @@ impl Agent {
     /// Opens the proxy output and spawns the tracking, delivery, reporting and status tasks.
     pub async fn start(config: &Config, state: (StateDir, SavedState), clock: Clock) -> anyhow::Result<Self> {
         let (dir, mut saved) = state;
-        // Replaces the status of the last run, which `agent status` would take for this one's. If that fails now, the
-        // status task logs it.
+        // Replace the previous run's status, which `agent status` would mistake for this run's.
+        // If the write fails, the status task logs the error later.
         if matches!(read_status(&config.state_dir), Ok(Some(_))) {
             let _ = dir.save_status(&first_status(config, clock));
         }
@@ -144,7 +144,7 @@ impl StatusWriter {
             known_fault = fault;
             tokio::time::sleep(STATUS_MIN_INTERVAL).await;
             if stop.is_cancelled() {
-                // Once more, with what the other tasks published when they stopped.
+                // Write once more, to include what the other tasks published while stopping.
                 let _ = self.write();
                 return;
             }

@@ -155,7 +155,8 @@ pub fn is_running(folder: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),
     };
-    // A shared lock: two checks at the same time must not take each other for an agent. Closing the file releases it.
+    // Use a shared lock, so that concurrent checks do not mistake each other for an agent.
+    // Closing the file releases it.
     match flock(&lock, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(false),
         Err(Errno::WOULDBLOCK) => Ok(true),
@@ -235,7 +236,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Writes the new content of `path` to a temporary file next to it.
 fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
     let path = path.with_extension("new");
-    // Removed first, because a file that a killed agent left behind may have another mode.
+    // Remove any file that a killed agent left behind, because it may have different permissions.
     match fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -294,7 +295,7 @@ mod tests {
         dir.save_status(&"well").unwrap();
         let mode = |name| fs::metadata(folder.path().join(name)).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(STATE), PRIVATE);
-        // Both depend on the umask of the test process.
+        // Compare with the lock file, because both modes depend on the umask of the test process.
         assert_eq!(mode(STATUS), mode(LOCK));
     }
 

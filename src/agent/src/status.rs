@@ -169,7 +169,7 @@ impl AgentStatus {
                 UnroutedReason::NotApplied => {
                     faults.push(format!("{server} still points to the old primary {address}"))
                 }
-                // It may be a Redis that the cluster is not meant to manage.
+                // A server without a group is not a fault: the cluster may not be meant to manage that Redis.
                 UnroutedReason::NoGroup => {}
             }
         }

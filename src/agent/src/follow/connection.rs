@@ -207,7 +207,7 @@ impl Connector {
     /// Resolves the host name and connects within `limit`, then authenticates.
     pub(super) async fn open(&self, host_port: &str, limit: Duration) -> Result<Connection, String> {
         let user = self.config.user.clone().unwrap_or_default();
-        // The files are read for each connection, so that certificates can be exchanged.
+        // Reread the TLS files for each connection, so that certificates can be rotated without a restart.
         let tls = self.config.tls.as_ref().map(TlsOptions::client).transpose();
         let tls = tls.map_err(|error| error.to_string())?;
         let mut connection = Connection::open(&user, tls.as_ref(), host_port, limit).await?;

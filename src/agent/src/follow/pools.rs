@@ -85,7 +85,7 @@ pub(super) async fn query_pool(
 /// Builds a CFG TOPOLOGY request that returns the topology only if it is newer than `known`.
 fn topology_request(pool: &str, known: Option<&TrackedTopology>, home: &ProxyLocation) -> Vec<Bytes> {
     let (version, reads) = known.map_or((0, 0), TrackedTopology::versions);
-    // Chosen for another region, before the configuration changed.
+    // Request the read replicas again if they were selected for the region of an earlier configuration.
     let is_chosen = known
         .and_then(|known| known.reads.as_ref())
         .is_none_or(|reads| home.matches_selection(reads));
@@ -338,7 +338,7 @@ mod tests {
             panic!("no document")
         };
         assert_eq!(replicas(&document), ["10.1.0.2:6379".parse().unwrap()].into());
-        // What an agent saves has the form that agents without regions read from nodes.
+        // The saved topology has the same format as the one that region-unaware agents read from nodes.
         let by_older_agent: TrackedTopology = serde_json::from_str(&text).unwrap();
         assert_eq!(replicas(&by_older_agent).len(), 2);
     }

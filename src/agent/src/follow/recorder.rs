@@ -224,7 +224,7 @@ impl Recorder {
             }
             Ok(PoolReply::Unchanged) => None,
             Ok(PoolReply::Missing) => {
-                // A proxy that follows it keeps the last topology.
+                // A proxy that tracks the removed pool keeps its last topology.
                 if self.saved.table.pools.remove(pool).is_some() {
                     warn!(target: "cfgserver::agent", pool, "the pool no longer exists in the cluster");
                 }
@@ -303,7 +303,7 @@ impl Recorder {
 
     /// Publishes the table without saving it.
     pub(super) fn publish(&mut self) {
-        // Before the table, so that the status never shows a new address without the time of its change.
+        // Publish the status first, so that it never shows a new address without the time of the change.
         self.publish_status();
         let table = &self.saved.table;
         self.board.table.send_if_modified(|published| {

@@ -76,7 +76,7 @@ pub(super) fn read_group(name: &str, reply: &Reply) -> Result<Option<Route>, Rep
 /// Parses a SENTINEL REPLICAS reply into the replicas that can serve clients.
 pub(super) fn read_healthy_replicas(primary: Address, reply: &Reply) -> Result<BTreeSet<Address>, ReplyError> {
     if matches!(reply, Reply::Error(text) if is_unknown_group(text)) {
-        // Removed since SENTINEL MASTER: the next lookup finds the group missing.
+        // The group was removed after SENTINEL MASTER replied. The next lookup will report it missing.
         return Ok(BTreeSet::new());
     }
     let mut healthy = BTreeSet::new();
@@ -207,7 +207,7 @@ pub(super) fn read_message(frame: &Reply) -> Result<SubscriptionMessage, ReplyEr
             })
         }
         [Reply::Bulk(kind), Reply::Bulk(_)] if kind == "pong" => Ok(SubscriptionMessage::Other),
-        // The confirmation ends with the number of channels.
+        // A SUBSCRIBE confirmation ends with the number of subscribed channels.
         [Reply::Bulk(kind), Reply::Bulk(_), Reply::Integer(_)] if kind == "subscribe" => {
             Ok(SubscriptionMessage::Subscribed)
         }

@@ -96,7 +96,7 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
         let present = followed(&following.borrow_and_update());
         let mut pause = RETRY_INTERVAL;
         if let (Some(report), Some((node, _))) = (&report, &present) {
-            // The permission began at the latest when it was asked for.
+            // Count the permit from before the request, so that a slow reply cannot extend it.
             let until = clock.now().plus(PERMISSION_MS);
             let (mut own_address, mut of_connection) = (String::new(), String::new());
             let request = |hosts: LocalAddresses| {
@@ -138,12 +138,12 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
                 }
             };
             if matches!(reply, Ok(Reply::Simple(_))) {
-                // Agents before 0.3.0 reported the address of their connection.
+                // On the first report, assume the connection's source address, which agents before 0.3.0 registered.
                 let former = known_as.replace(own_address.clone()).unwrap_or(of_connection);
                 if former != own_address {
-                    // Otherwise it would count as another proxy, whose agent is silent.
+                    // Deregister the old address, or the cluster would count a second proxy with an unreachable agent.
                     forget(&connector, node, |_| former).await;
-                    // To a node on this host both may be the same.
+                    // Report again soon: a node on this host may treat both addresses as the same proxy.
                     pause = RETRY_INTERVAL;
                 }
             }
@@ -232,7 +232,8 @@ impl ProxyReport {
             .map(|until| format!("{COOLDOWN_PREFIX}{}", until.since(now)));
         let mut words = vec!["CFG", "PROXY", "REPORT", address, self.kind, state];
         words.extend(versions.iter().flat_map(|(pool, version)| [*pool, version.as_str()]));
-        // Before the other options, so that an older node sees an odd number of words and replies with a syntax error.
+        // The routing precedes the other options,
+        // so that an older node sees an odd number of words and replies with a syntax error.
         let routing = serde_json::to_string(&self.routing)
             .ok()
             .filter(|_| !self.routing.is_empty());
@@ -293,7 +294,7 @@ fn address(listen: &str, host: IpAddr) -> String {
     let is_on_host = ip.is_ok_and(|ip| ip.to_canonical().is_loopback());
     match port.parse() {
         Ok(port) if is_anywhere => SocketAddr::new(host, port).to_string(),
-        // Without another host there is nothing to add.
+        // Prefix the host's IP address, unless it is loopback too and would distinguish nothing.
         Ok(_) if is_on_host && !host.to_canonical().is_loopback() => format!("{host}:{listen}"),
         _ => listen.to_owned(),
     }

@@ -179,7 +179,7 @@ impl<'f> Session<'f> {
             self.look_up_all();
         }
         if self.follower.has_read_pools {
-            // No event announces that a replica sheds its reads, or that it is in sync again.
+            // Poll the groups: no event announces that a replica is shedding its reads or is back in sync.
             let has_changed = std::mem::replace(&mut self.revision, info.revision) != info.revision;
             let routes = &self.follower.recorder.saved.table.routes;
             let is_due =
@@ -187,7 +187,7 @@ impl<'f> Session<'f> {
             self.due.extend(self.needed.groups.iter().filter(is_due).cloned());
         }
         self.due.extend(self.follower.recorder.ignored());
-        // Tries again to save what could not be saved.
+        // Retry saving the state, in case an earlier save failed.
         self.follower.recorder.commit();
         if in_contact(&info) || !self.ticks.is_multiple_of(COMPARE_TICKS) {
             return Ok(None);
@@ -228,16 +228,16 @@ impl<'f> Session<'f> {
             for groups in due.chunks(GROUPS_AT_ONCE) {
                 self.look_up(groups).await?;
             }
-            // After a split, a group's new primary serves only part of the keys that the former ring sends to it.
+            // Refresh the topology first: after a split, the new primary serves only some of the old ring's keys.
             self.due_pools = self.follower.recorder.saved.table.pools_behind_cutover(&due);
             self.query_due_pools().await?;
             looked_up.extend(due);
         }
-        // Clients wait for the new address, and the two fsyncs of a save would take most of that time.
+        // Publish before saving: clients are waiting for the new address, and two fsyncs would dominate that wait.
         self.follower.recorder.publish();
         tokio::task::yield_now().await;
         self.follower.recorder.commit();
-        // After the commit, so that the delivery never sees a switch ended without its new address.
+        // Close the switches after the commit, so that the delivery task never sees one end without its new address.
         self.follower.board.open_switches.send_if_modified(|switching| {
             let before = switching.len();
             switching.retain(|group, _| !looked_up.contains(group));
@@ -353,7 +353,8 @@ async fn subscribe(
         if let Some(refusal) = add_channels(&mut subscription, channels).await? {
             return Err(refusal.to_string());
         }
-        // On their own, because a user may have only some channels. Pools are looked up regularly as well.
+        // Subscribe to these optional channels separately, because the user's ACL may deny some of them.
+        // Pools are also polled, so they do not depend on events.
         add_channels(&mut subscription, &[SWITCH_CHANNEL]).await?;
         add_channels(&mut subscription, &[COORDINATED_CHANNEL]).await?;
         add_channels(&mut subscription, POOL_CHANNELS).await?;

@@ -141,7 +141,7 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
         };
         let known = match needed.groups.is_empty() && needed.servers.is_empty() {
             true => None,
-            // Why no node replies is said above.
+            // Ignore the error: `followed_pools` has already reported why no node replies.
             false => query_pools(config, &needed).await.ok(),
         };
         if let Some(known) = &known {
@@ -153,7 +153,7 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
             let line = source.servers().iter().find(is).map(|server| server.line);
             line.map_or_else(String::new, |line| format!(" line {line}"))
         };
-        // Without a readable state, the check has less to go by. The agent reports an unreadable one when it starts.
+        // The check continues without the saved state if that is unreadable. The agent reports the error at startup.
         let table = read_state(&config.state_dir).unwrap_or_default().table;
         let mut members = MemberHistory::open(&config.state_dir);
         members.hosts.clone_from(&hosts);

@@ -139,7 +139,7 @@ async fn kill(child: &mut Child, group: bool) {
     if let Some(pid) = child.id() {
         signal(pid, Signal::KILL, group);
     }
-    // A process that waits for a broken disk ends late even after SIGKILL.
+    // Bound the wait: a process that is blocked on a broken disk does not exit promptly, even after SIGKILL.
     let _ = tokio::time::timeout(Duration::from_secs(1), child.wait()).await;
 }
 

@@ -21,7 +21,7 @@ impl FollowMethod {
             return Self::Restart;
         }
         let number = |name| template.setting(pool, name).and_then(|text| text.parse::<u64>().ok());
-        // twemproxy uses its connections in turn, and each hung one costs a client one timeout.
+        // twemproxy uses its server connections round-robin, so every hung connection makes one request time out.
         let hung_connections_max = match (number("timeout"), number("server_connections")) {
             (None | Some(0), _) => Some(0),
             (_, Some(2..)) => Some(1),

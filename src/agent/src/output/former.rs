@@ -130,12 +130,12 @@ impl FormerConnections {
         listen.unwrap_or_default().clone_into(&mut lock(&self.0.listen));
         let mut formers = lock(&self.0.formers);
         formers.retain(|address, (former, _)| former.connections.is_some() || !present.contains(address));
-        // A look for the known ones alone would hold up that for the next ones.
+        // Do not wake the task: a scan for only the known former primaries would delay the scan for the next ones.
         if new.is_empty() && !formers.is_empty() {
             return;
         }
         formers.extend(new.into_iter().map(|former| (former.address, (former, now))));
-        // From another thread: a task that this one wakes runs only after it, and it goes on to write the proxy's file.
+        // Notify from another thread: a task woken from here would wait until this one has written the proxy's file.
         let shared = self.0.clone();
         tokio::task::spawn_blocking(move || shared.has_new.notify_one());
     }
@@ -153,7 +153,7 @@ impl FormerPrimaryState {
         let mut answering = FirstKillTimes::new();
         loop {
             self.has_new.notified().await;
-            // In advance: it takes a look at every process of the host.
+            // Find the proxy's process ahead of a switch, because that scans every process on the host.
             self.find(&mut proxy);
             while let Some(last) = self.last_change() {
                 self.find(&mut proxy);
@@ -225,7 +225,7 @@ impl FormerPrimaryState {
         now: Instant,
     ) {
         let mut known = lock(&self.formers);
-        // An instance that was left again during the scan has connections that the scan has not seen.
+        // Skip an instance that was replaced again during the scan: it has connections that the scan did not see.
         formers.retain(|(former, since)| known.get(&former.address).is_some_and(|(_, last)| last == since));
         answering.retain(|address, first| {
             let is_same_change = known.get(address).is_some_and(|(_, since)| since <= first);
@@ -235,7 +235,7 @@ impl FormerPrimaryState {
             let (address, age) = (former.address, now.since(since));
             let why = match killed.get(&address) {
                 None => {
-                    // The proxy opens a connection only for a request, so that many looks find none.
+                    // Keep watching after an empty scan: the proxy reconnects only when it has a request to send.
                     let may_reopen = answering
                         .get(&address)
                         .is_some_and(|first| now.since(*first) < FUTILE_MS + WATCH_WINDOW_MS);
@@ -248,7 +248,7 @@ impl FormerPrimaryState {
                     if *connections > 0 {
                         info!(target: "cfgserver::agent", %address, connections, "connections to a former primary closed");
                     }
-                    // A primary that hung may answer late, and has closed the connections all the same.
+                    // Count from the first reply: a primary that hung may reply late and still close the connections.
                     let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;
                     is_futile.then(|| match connections {
                         0 => (
@@ -263,7 +263,7 @@ impl FormerPrimaryState {
                 }
                 Some(KillOutcome::Refused(why)) => Some((RestartReason::Open, why.clone())),
                 Some(KillOutcome::Ended) => None,
-                // Its next request ends an idle connection.
+                // If the pool has a `timeout`, the proxy closes an idle connection when its next request times out.
                 Some(KillOutcome::Unreachable) => {
                     let left = open.get(&address).map_or(0, BTreeSet::len);
                     let why = || format!("the old primary is not responding, and {left} connections to it remain");
@@ -310,7 +310,7 @@ async fn kill(former: &FormerPrimary, open: &BTreeSet<SocketAddr>) -> KillOutcom
     match answers {
         Ok(mut answers) => {
             let is_direct = answers.pop().is_some_and(|info| is_seen_directly(&info, open));
-            // One that has ended by itself is no refusal.
+            // "No such client" is not a refusal: that connection has already closed.
             let refusal = answers.iter().find_map(|answer| match answer {
                 Reply::Error(why) if !why.contains("No such client") => Some(why.to_string()),
                 _ => None,

@@ -72,7 +72,7 @@ impl DiscoveredGroups {
             let (full, addresses) = (full_name(server), addresses(server, hosts));
             let before = self.known.get(&full).filter(|found| {
                 let primary = table.routes.get(&found.group).map(|route| route.primary);
-                // In a file that the agent changes itself, it is where the primary is.
+                // Keep the mapping if the address is the group's primary: the agent writes that when it edits in place.
                 found.address == server.address || primary.is_some_and(|primary| addresses.contains(&primary))
             });
             let group = match before {
@@ -123,7 +123,8 @@ fn find(
 ) -> Option<String> {
     let owner = owner(addresses, table).filter(|owner| *owner != named)?;
     let made = format!("{}-{}", server.pool, server.ring_name());
-    // A file that is older than a move has the address of an instance that belongs to another group by now.
+    // Prefer the group that the server is named after:
+    // in an outdated file, the address may belong to an instance that has since joined another group.
     let is_open = is_shared || !table.routes.contains_key(named);
     let is_meant = *owner == made || is_open && trackable.contains(server.pool.as_str());
     is_meant.then(|| owner.clone())

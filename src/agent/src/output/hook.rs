@@ -85,7 +85,7 @@ impl HookRunner {
             servers,
         };
         if *self.newest.borrow() != input {
-            // Set here, because the status would show no pending change until the task runs.
+            // Set `pending` now, or the status would show no pending change until the hook task runs.
             lock(&self.status).pending = true;
             self.newest.send_replace(input);
         }
@@ -118,7 +118,7 @@ impl HookTask {
                     pause_ms = 0;
                     self.update_status(|status| {
                         status.pending = false;
-                        // The change with which the command failed was reverted.
+                        // Clear the fault: the change that made the hook fail has been reverted.
                         status.fault = None;
                     });
                 }
@@ -131,7 +131,7 @@ impl HookTask {
             if pause_ms > 0 && !self.pause(&mut input, last_call, pause_ms).await {
                 return;
             }
-            // A change during the pause belongs into this call.
+            // The input changed during the pause: rebuild the document, so that this call includes the change.
             if pause_ms > 0 && input.has_changed().unwrap_or(false) {
                 pause_ms = 0;
                 continue;

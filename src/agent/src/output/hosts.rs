@@ -121,7 +121,7 @@ async fn resolve(mut names: watch::Receiver<BTreeSet<String>>, known: watch::Sen
     loop {
         let wanted = names.borrow_and_update().clone();
         let mut found = ResolvedHosts::look_up(wanted.clone()).await;
-        // While no name server replies, the last addresses stay.
+        // Keep the last known addresses of a name that does not resolve, for example during a DNS outage.
         for (name, ips) in found.0.iter_mut().filter(|(_, ips)| ips.is_empty()) {
             ips.extend(known.borrow().0.get(name).into_iter().flatten());
         }

@@ -113,7 +113,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         assert!(!answers(&address, SOON).await, "nobody accepts the connection");
         let closes = async {
-            // The connection from before is still there.
+            // Accept twice: the first probe's connection is still in the backlog.
             for _ in 0..2 {
                 drop(listener.accept().await.unwrap());
             }

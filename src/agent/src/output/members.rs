@@ -74,7 +74,8 @@ impl MemberHistory {
         }
         for index in &by_name.shared {
             let (server, group) = (&template.servers()[*index], &by_name.groups[index]);
-            // The template may have a placeholder, which an earlier agent has replaced by a member's address in the output.
+            // The template may hold a placeholder,
+            // which an earlier agent replaced with a member's address in the proxy's file.
             let was_moved = || {
                 present
                     .get(server)
@@ -83,7 +84,7 @@ impl MemberHistory {
             if self.is_member(group, server, table) || (!before.contains_key(group) && was_moved()) {
                 self.add(group, normalised_address(server));
             } else if by_name.is_explicitly_mapped(*index, template) {
-                // The operator's mapping decides.
+                // The operator's explicit mapping applies even if the server is not a member.
             } else if self.known.contains_key(group) {
                 resolved.groups.remove(index);
                 resolved.untracked.push(UntrackedServer {

@@ -80,7 +80,7 @@ impl HostsBlock {
         if self.written.as_ref() == Some(wanted) && !self.has_changed() {
             return Ok(());
         }
-        // Another program may have replaced or edited the file meanwhile.
+        // Verify and retry, because another program may replace or edit the hosts file during the write.
         for _ in 0..TRIES {
             self.write_once(wanted)?;
             if self.is_written(wanted) {
@@ -109,7 +109,7 @@ impl HostsBlock {
             .write(true)
             .open(&self.path)
             .map_err(failed)?;
-        // Another agent may write its own block.
+        // Lock the file, because another agent on this host may be writing its own block.
         flock(&file, FlockOperation::LockExclusive).map_err(|error| failed(error.into()))?;
         let old = read_whole(&file).map_err(failed)?;
         let HostsParts { before, own, after } = self.split(&old);
@@ -119,7 +119,7 @@ impl HostsBlock {
         }
         new.extend(self.block(wanted).into_bytes());
         new.extend(after);
-        // A change of other lines, such as the block of another agent, concerns no server.
+        // Compare only this agent's lines: changes elsewhere, such as in another agent's block, affect no server.
         let found = own.as_slice();
         if self
             .written
@@ -186,7 +186,7 @@ impl HostsBlock {
             let words = entry.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
             let (own, others): (Vec<&[u8]>, Vec<&[u8]>) = words.partition(is_own);
             let is_marker = markers.iter().any(|marker| marker.as_bytes() == line.trim_ascii_end());
-            // The file ends in the middle of the block.
+            // The file was truncated inside the block, so the partial last line is the agent's too.
             if is_in_block && !line.ends_with(b"\n") {
                 parts.own.extend(line);
                 break;
@@ -196,7 +196,7 @@ impl HostsBlock {
                 (true, _) => line.to_vec(),
                 (false, others_count) => {
                     parts.own.extend(line);
-                    // The first word is the address.
+                    // The first word of `others` is the address, so drop the line unless a name remains.
                     let gap: &[u8] = if rest.starts_with(b"#") { b" " } else { b"" };
                     match others_count {
                         0 | 1 => continue,
@@ -376,7 +376,7 @@ mod tests {
                 written.replace("10.1.0.7  ", "10.1.0.117"),
                 "one write of the same length"
             );
-            // Somebody adds a line, and another agent goes on.
+            // Another program adds a line, and then a restarted agent updates the block.
             fs::write(&path, format!("{moved}10.0.0.9 mine\n")).unwrap();
             block(&path).write(&meanings(7)).unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), format!("{written}10.0.0.9 mine\n"));
@@ -409,7 +409,7 @@ mod tests {
         hosts.write(&meanings(8)).unwrap();
         hosts.write(&meanings(7)).unwrap();
         assert!(!hosts.was_edited, "no name has led elsewhere");
-        // A part of it was cut off.
+        // The file is truncated in the middle of the block.
         fs::write(&path, &text[..text.len() - 40]).unwrap();
         hosts.write(&meanings(7)).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap().matches("s2.sigma").count(), 1);
@@ -420,7 +420,7 @@ mod tests {
     async fn a_name_that_leads_to_another_address_is_a_fault() {
         let fault = |ip: [u8; 4]| cache_fault([("localhost".to_owned(), IpAddr::from(ip))].into());
         assert_eq!(fault([127, 0, 0, 1]).await, None);
-        // The lookup has a short limit, and the machine may be busy.
+        // Retry, because the lookup has a short timeout and the machine may be busy.
         for _ in 0..50 {
             if let Some(fault) = fault([10, 1, 0, 7]).await {
                 return assert!(fault.contains("resolves localhost to "), "{fault}");

@@ -106,7 +106,7 @@ impl ServerGroups {
             let name = server.ring_name();
             let mapped = [&full, &name].into_iter().find(|key| names.contains_key(*key));
             unused.retain(|key| Some(*key) != mapped && **key != name);
-            // Only names with the pool are unique: `pool/server` in the mapping, and the groups of BDRP.
+            // Only pool-qualified names are unique: `pool/server` in the mapping, and BDRP's group names.
             let is_mapped = mapped.is_some();
             let without_pool = mapped.map_or(kind == ProxyKind::Nutcracker, |key| *key != full);
             let group = match (mapped, kind) {
@@ -245,7 +245,7 @@ pub(super) fn plan(
             stuck.push(UntrackedServer { server, reason });
         });
         let is_tracked = matches!(new, Ok(Some(_))) || groups.in_topology.contains(index);
-        // Without a node and a saved table, a pool stays as the agent has left it.
+        // While no routes are known (no node, no saved table), keep ejection off in pools where it is off already.
         if is_tracked || table.routes.is_empty() && is_off(&server.pool) {
             managed.insert(server.pool.as_str());
         }

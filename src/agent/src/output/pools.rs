@@ -148,7 +148,7 @@ impl TrackedPools {
             }
             status.insert(pool.to_owned(), entry);
         }
-        // A pool that left the file, or that the operator has switched off.
+        // Forget pools that were removed from the file, or whose tracking the operator has disabled.
         let names = &self.names;
         let is_followed = |pool: &str| source.pools().any(|other| other == pool) && names.tracked_pool(pool).is_some();
         self.saved.pools.retain(|pool, _| is_followed(pool));
@@ -191,7 +191,7 @@ impl TrackedPools {
             }
         };
         self.check_parts(newest).map_err(TopologyBlocker::Fault)?;
-        // A topology that cannot be written must not block the changes of addresses.
+        // Reject a topology that cannot be rendered: once adopted, it would block address changes too.
         let shapes = BTreeMap::from([(pool.to_owned(), newest.ring_spec())]);
         source.with_rings(&shapes).map_err(|error| fault(&error))?;
         let stays = || {
@@ -310,7 +310,7 @@ impl TrackedPools {
                 .into_iter()
                 .map(|server| (server.name, server.weight, server.part_of))
                 .collect();
-            // Its digest is in `running.json`: any other text restarts BDRP when its agent is upgraded.
+            // Keep this format stable: its digest is in `running.json`, so a change restarts BDRP on an agent upgrade.
             let (hash, distribution, tag) = (rules.hash, rules.distribution, rules.hash_tag);
             format!("{pool} Rules {{ hash: {hash:?}, distribution: {distribution:?}, hash_tag: {tag:?} }} {servers:?}")
         };

@@ -125,7 +125,7 @@ impl ManagedProxy {
         let pools = TrackedPools::open(proxy.kind, &config.pools, &config.state_dir);
         let ((source, template), template_fault) = match read_shaped_template(proxy, &proxy.template, &pools) {
             Ok(templates) => (templates, None),
-            // With its last file, the proxy serves clients until the operator has corrected the template.
+            // Fall back to the proxy's last file, so that clients are served until the operator fixes the template.
             Err(error) => match read_shaped_template(proxy, &proxy.output, &pools) {
                 Ok(last) if proxy.output != proxy.template => {
                     warn!(target: "cfgserver::agent", %error, "unusable template, using the proxy's last file");
@@ -239,7 +239,7 @@ impl ManagedProxy {
         if self.by_name.shared.is_empty() {
             return;
         }
-        // An unreadable file is reported when the new one is written.
+        // Ignore an unreadable file here: `write` reports it.
         let present = self.present().ok().flatten();
         let present = CurrentServers::new(present.as_ref());
         self.groups = self.members.resolve(&self.template, &self.by_name, &present, table);
@@ -375,7 +375,7 @@ impl ManagedProxy {
     /// the proxy.
     async fn write(&mut self, table: &RoutingTable) -> Result<OutputPlan, String> {
         if self.is_in_place() {
-            // The operator edits the same file. An edit that cannot be used must not be overwritten.
+            // The operator edits this same file, so never overwrite an edit, even an invalid one.
             self.unreported_edit |= self.read_edit().await;
             if let Some(fault) = self.template_fault.clone() {
                 self.assign_last_names(table);
@@ -389,7 +389,7 @@ impl ManagedProxy {
         self.assign_names(&plan, table);
         let digest = self.digest(&plan.text);
         if self.changes_no_more_than_comments(&digest) {
-            // It has followed, whether the comments can be written or not.
+            // The proxy already runs this config, even if writing the address comments fails.
             self.pools.mark_running();
         }
         let up_to_date = match (&present, self.proxy.kind) {
@@ -398,8 +398,8 @@ impl ManagedProxy {
                 let is_same = present.text() == plan.text && !self.has_misnamed_socket(&plan.text);
                 is_same && !self.has_other_names(present, &plan.text)
             }
-            // BDRP writes its file in its own format. So its addresses are compared, and the template that the proxy was
-            // started with.
+            // BDRP rewrites its file in its own format, so the texts cannot be compared.
+            // Compare the addresses, and the template that the proxy was started with.
             (Some(_), ProxyKind::Bdrp) => {
                 let same_template = |running: &RunningConfig| running.digest.as_ref() == Some(&digest);
                 !plan.differs && self.running.as_ref().is_none_or(same_template)
@@ -414,7 +414,7 @@ impl ManagedProxy {
             return Ok(plan);
         }
         match &self.running {
-            // The first start with this state directory: the proxy is assumed to run with its present file.
+            // On the first start with this state directory, assume that the proxy runs with its current file.
             None => self.set_running(Some(digest), false),
             Some(running) if !running.restart_pending && running.digest.as_ref() != Some(&digest) => {
                 // The operator has edited the file in place.
@@ -444,8 +444,8 @@ impl ManagedProxy {
         info!(target: "cfgserver::agent", file = %output.display(), digest = &digest[..8], "file written");
         self.status.written = Some(self.clock.wall());
         if self.is_in_place() {
-            // The new signature is taken over only with unchanged content, so that an edit right after the installation is
-            // noticed.
+            // Record the new signature only if the file still has the installed content,
+            // so that an edit made right after the installation is not missed.
             let now = pending_file::signature(&self.proxy.template);
             if pending_file::read(&self.proxy.template).is_ok_and(|present| present == bytes) {
                 self.template_signature = now;
@@ -569,12 +569,12 @@ impl ManagedProxy {
     /// Adopts newer topologies where currently possible, and decides which group each server
     /// tracks.
     pub(crate) fn update_tracked_pools(&mut self, table: &RoutingTable) {
-        // An unreadable file is reported when the new one is written.
+        // Ignore an unreadable file here: `write` reports it.
         let present = match table.pools.is_empty() {
             true => None,
             false => self.present().ok().flatten(),
         };
-        // A proxy that does not run, or never ran with this file, needs no permission to start.
+        // A proxy that has not been started yet, or has no file yet, needs no restart permit.
         let permitted = self.permitted || self.is_to_be_started() || !self.proxy.output.exists();
         if self.pools.update(&self.source, present.as_ref(), table, permitted) {
             self.pools.save();
@@ -727,7 +727,7 @@ impl ManagedProxy {
         let down_ms = match (&self.supervisor, &self.proxy.process) {
             (Some(supervisor), _) => {
                 let restarted = supervisor.restart().await;
-                // Also after an error: the supervisor continues to start the proxy with this file.
+                // Record the digest even after an error: the supervisor keeps trying to start the proxy with this file.
                 self.set_running(digest, false);
                 restarted
             }
@@ -776,7 +776,7 @@ impl ManagedProxy {
                 spares_group: true,
                 ..CommandInvocation::default()
             };
-            // Without a receiver, the agent is stopping. The next agent then restarts the proxy again.
+            // Sending fails only if the agent is stopping. The next agent then restarts the proxy again.
             let _ = reply.send(commands.run(job).await.map(drop));
         });
         done.await.unwrap_or_else(|_| Err("the agent is stopping".to_owned()))

@@ -66,7 +66,7 @@ impl RequestRates {
     }
 
     async fn run(self: Arc<Self>, address: String, listen: String) {
-        // Whether the process that started at this time is another proxy. Finding out scans all processes.
+        // Cache, by start time, whether the statistics belong to another proxy: finding out scans all processes.
         let mut neighbour: Option<(i64, bool)> = None;
         let (mut readings, mut is_missing) = (CounterSamples::default(), false);
         loop {
@@ -139,7 +139,7 @@ struct ProxyCounters {
 
 impl ProxyCounters {
     fn read(document: &[u8]) -> Option<Self> {
-        // twemproxy writes names as they are, in any encoding.
+        // Decode lossily: twemproxy copies names into its statistics verbatim, so they may not be UTF-8.
         let document: Map<String, Value> = serde_json::from_slice(String::from_utf8_lossy(document).as_bytes()).ok()?;
         let number = |name: &str| document.get(name)?.as_i64();
         let requests = |pool: &Map<String, Value>| -> u64 {

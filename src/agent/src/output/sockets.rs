@@ -102,8 +102,8 @@ fn listening(process: &str, table: &'static str) -> impl Iterator<Item = Listene
         .skip(1)
         .map_while(Result::ok)
         .map(move |line| Listener::read(table, &line));
-    // The tables of TCP start with the listening sockets, so that the tens of thousands of connections of a busy host need not be
-    // read.
+    // TCP tables list the listening sockets first.
+    // Stop after them, because a busy host has tens of thousands of connections.
     sockets
         .take_while(move |socket| socket.is_some() || table == "unix")
         .flatten()

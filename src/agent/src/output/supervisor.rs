@@ -135,7 +135,7 @@ impl Supervisor {
     }
 
     pub(super) async fn stop(self) {
-        // Without a reply, the whole agent is stopping, which ends the child as well.
+        // No reply means that the whole agent is stopping, which terminates the child too.
         let _ = self.ask(SupervisorRequest::Stop).await;
     }
 }
@@ -162,7 +162,7 @@ impl Supervision {
             tokio::select! {
                 request = inbox.recv() => match request {
                     Some(SupervisorRequest::Restart(reply)) => {
-                        // If the caller does not wait any more, the status has the result.
+                        // If the caller has stopped waiting, the result is still available in the status.
                         let _ = reply.send(self.restart().await);
                     }
                     Some(SupervisorRequest::Stop(reply)) => {
@@ -209,7 +209,7 @@ impl Supervision {
                 break;
             }
         }
-        // A wrapper script never listens itself. The downtime then ends with its start.
+        // A wrapper script never listens itself, so its downtime is measured up to its start.
         Ok(since.since(before))
     }
 
@@ -267,7 +267,7 @@ impl Supervision {
         let lived_ms = self.parts.clock.now().since(running.since);
         let reason = format!("the proxy {how} after {lived_ms} ms{hint}");
         self.clean_up(running.pid);
-        // A proxy that went into the background would keep the ports.
+        // Kill a proxy that has daemonized, because it would keep the ports bound.
         kill_marked(&self.parts.mark);
         if lived_ms >= STEADY_MS {
             self.pause_ms = 0;

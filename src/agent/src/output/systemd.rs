@@ -134,12 +134,12 @@ impl StartLimit {
             self.min_interval = Duration::ZERO;
             return;
         };
-        // A service that systemd has not loaded has no count.
+        // A service that systemd has not loaded has no start counter to reset.
         if fault.contains("not loaded") {
             return;
         }
         let limit = ["show", "-p", "StartLimitIntervalUSec", "-p", "StartLimitBurst"];
-        // Without a reply there is no systemd, and no limit.
+        // If this query fails too, assume that there is no systemd and therefore no start limit.
         let Ok(limit) = systemd.run_verb(&limit, commands).await else {
             return;
         };

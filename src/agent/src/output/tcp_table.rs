@@ -80,7 +80,7 @@ fn ask_kernel(family: IpFamily, ports: &BTreeSet<u16>) -> Option<Vec<TcpConnecti
     for port in if ports.len() > PORTS_MAX { &any_port } else { ports } {
         retry_on_intr(|| net::send(&socket, &question(family, *port), SendFlags::empty())).ok()?;
         'replies: loop {
-            // The kernel writes each part within the call before, so that nothing is waited for.
+            // No wait is needed: the kernel queues each part of the reply during the preceding `send` or `recv`.
             let (length, _) = retry_on_intr(|| net::recv(&socket, &mut buffer[..], RecvFlags::DONTWAIT)).ok()?;
             let mut rest = buffer.get(..length)?;
             while !rest.is_empty() {
@@ -88,7 +88,7 @@ fn ask_kernel(family: IpFamily, ports: &BTreeSet<u16>) -> Option<Vec<TcpConnecti
                 let body = rest.get(HEADER_BYTES..length)?;
                 match u16::from_ne_bytes(bytes_at(rest, 4)?) {
                     SOCK_DIAG_BY_FAMILY => found.push(TcpConnectionEntry::of_reply(family, body)?),
-                    // A kernel without the module for TCP puts its error here.
+                    // A kernel without the `tcp_diag` module reports its error in the body of NLMSG_DONE.
                     NLMSG_DONE if bytes_at(body, 0)? == [0; 4] => break 'replies,
                     _ => return None,
                 }
@@ -226,7 +226,7 @@ mod tests {
         let asked = ours(ask_kernel(IpFamily::V4, &[1, to.port()].into()).unwrap());
         assert_eq!(asked.len(), clients.len());
         assert_eq!(ours(ask_kernel(IpFamily::V4, &(1..9).collect()).unwrap()), asked);
-        // A table that changes while it is read may skip a line.
+        // Read several times, because `/proc` may skip a line if the table changes during a read.
         let read = (0..5).flat_map(|_| read_table("self", IpFamily::V4));
         assert_eq!(ours(read.collect()), asked);
     }

@@ -41,7 +41,7 @@ fn with_address(line: &str) -> Cow<'_, str> {
     let rest = &behind[address.len()..];
     Cow::Owned(match host_in(server) {
         Some(host) => format!("{}{address}{}{rest}", &server[..host.start], &server[host.end..]),
-        // An agent has put a socket in its place.
+        // The line has no host name left: an agent has replaced it with the socket of a nested pool.
         None => format!("{server}{rest}"),
     })
 }

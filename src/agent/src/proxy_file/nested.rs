@@ -86,7 +86,7 @@ impl Template {
         let text = edit::apply(&self.text, edits);
         let line_end = if text.contains("\r\n") { "\r\n" } else { "\n" };
         let pools = pools.concat().join(line_end);
-        // A text without a last line end stays one, so that it can be told from others.
+        // Preserve a missing final newline, so that `flat` can restore the original text exactly.
         Ok(Cow::Owned(match text.ends_with('\n') {
             true => format!("{text}{pools}{line_end}"),
             false => format!("{text}{line_end}{pools}"),
@@ -125,7 +125,7 @@ fn nest(
             lines.push(format!("  {key}: {}", &editor.text[editor.value(setting)]));
         }
     }
-    // twemproxy before 0.4.1 takes a mode for a part of the path. Where the pool has one itself, the proxy is a later one.
+    // twemproxy before 0.4.1 reads a socket mode as part of the path, so add one only if the outer pool has one.
     let mode = listen.split_once(' ').filter(|_| listen.starts_with('/'));
     let mode = mode.map_or_else(String::new, |(_, mode)| format!(" {}", mode.trim()));
     lines.push(format!("  listen: {socket}{mode}"));
@@ -163,7 +163,7 @@ pub(super) fn flat(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let (mut lines, mut pools) = (Vec::new(), Vec::<Vec<&str>>::new());
-    // The indentation of the pool that the lines belong to.
+    // `inside` is the indentation of the nested pool that is being read, if any.
     let mut inside = None;
     for line in text.split_inclusive('\n') {
         let indent = line.len() - line.trim_start().len();

@@ -147,7 +147,7 @@ impl<'text> Reader<'text> {
             };
             let event = self.next()?;
             match self.node(event, depth + 1)? {
-                // `<<: *defaults`
+                // Expand a YAML merge key, as in `<<: *defaults`.
                 YamlNode::Map(values) if key == "<<" => merged.extend(values),
                 value => entries.push((key, line, value)),
             }
@@ -204,7 +204,7 @@ fn one_server(pool: &str, text: &str, line: usize) -> Result<ProxyServer, Templa
         bytes: 0..0,
     });
     let words: Vec<Word> = words.collect();
-    // BDRP has the name first, and the addresses behind it.
+    // BDRP puts the server's name before its addresses, whereas twemproxy starts with the address.
     let is_bdrp = words.len() > 1 && !looks_like_an_address(&words[0].text) && !words[0].text.starts_with('/');
     let kind = if is_bdrp {
         ProxyKind::Bdrp

@@ -177,7 +177,7 @@ impl<'text> Reader<'text> {
     }
 
     fn document(&mut self) -> Result<(), TemplateError> {
-        self.next()?; // the stream starts
+        self.next()?; // Skip StreamStart.
         if !matches!(self.next()?.0, Event::DocumentStart(_)) {
             return Err(TemplateError::new(1, NO_POOLS));
         }
@@ -194,7 +194,7 @@ impl<'text> Reader<'text> {
         if pools.is_empty() {
             return Err(TemplateError::new(1, NO_POOLS));
         }
-        self.next()?; // the document ends
+        self.next()?; // Skip DocumentEnd.
         match self.next()?.0 {
             Event::StreamEnd => Ok(()),
             _ => Err(unsupported(self.line, "multiple documents")),
@@ -244,7 +244,7 @@ impl<'text> Reader<'text> {
         self.found.pools.push(place);
         if self.found.entries.len() == before {
             let remark = match sentinels {
-                // NetEase's proxy.
+                // Only NetEase's proxy has a `sentinels` key.
                 true => "its proxy is Sentinel-aware and needs no agent",
                 false => "the agent does not change it",
             };

@@ -190,7 +190,7 @@ impl<'t> PoolEditor<'t> {
             .filter(|server| missing.contains_key(server.name.as_str()))
         {
             let line = self.new_server(server)?;
-            // A part stands behind its server, and behind the other parts of that.
+            // Insert a new part of a split server after that server and its existing parts.
             let whole = server
                 .part_of
                 .as_ref()

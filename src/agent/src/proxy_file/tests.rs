@@ -217,7 +217,7 @@ fn an_unnamed_server_gets_the_name_that_keeps_its_keys_in_place() {
         "a:\n  servers:\n   - 10.0.0.1:6379:2\n   - 'cache:11211:1' # old\n   - ::1:06379:1\n   - /run/a.sock:1\n";
     let template = nutcracker(text);
     let moved = template.render(&(0..3).map(|index| (index, to("10.9.9.9:1"))).collect());
-    // As twemproxy lists them in its statistics.
+    // The expected names are those that twemproxy shows in its statistics.
     let expected = "a:\n  servers:\n   - 10.9.9.9:1:2 10.0.0.1:6379\n   - '10.9.9.9:1:1 cache' # old\n   - 10.9.9.9:1:1 ::1:06379\n   \
                     - /run/a.sock:1\n";
     assert_eq!(moved.unwrap(), expected);

@@ -125,7 +125,8 @@ impl NamedServers {
         self.former_places
             .extend(gone.map(|(name, address)| (name.clone(), *address)));
         self.former_places.retain(|name, _| !places.contains_key(name));
-        // Before the names lead there: connections to a primary that is back would count as opened again, and end all names.
+        // Stop closing connections to a returning primary before the names point to it.
+        // Otherwise its new connections would count as reopened, which disables host names for all servers.
         let present = planned.servers().iter().filter_map(ProxyServer::primary).collect();
         self.former
             .close(Vec::new(), &present, planned.listen(), self.clock.now());
@@ -156,7 +157,7 @@ impl NamedServers {
     /// possible.
     fn strays(&mut self, mut others: PoolInstances, planned: &Template) -> PoolInstances {
         self.may_have_strays |= std::mem::take(&mut self.hosts.was_edited);
-        // Without a node, no instances are known yet.
+        // `others` is empty until a node has listed the members, so keep `may_have_strays` set until then.
         if others.is_empty() || !std::mem::take(&mut self.may_have_strays) {
             return PoolInstances::new();
         }
@@ -177,7 +178,7 @@ impl NamedServers {
         let due = meanings(due.filter_map(|(name, _)| self.places.get_key_value(name)));
         let fault = cache_fault(due).await;
         if self.hosts.has_changed() {
-            // The file itself may have another address.
+            // Do not blame a DNS cache: the hosts file was edited, and may itself have the wrong address.
             return None;
         }
         self.unverified.retain(|_, at| !is_due(at));
@@ -188,7 +189,7 @@ impl NamedServers {
     fn restarted(&mut self) {
         self.former.forget();
         if !std::mem::take(&mut self.former_places).is_empty() && self.fault.is_none() {
-            // What cannot be removed harms nobody.
+            // Ignore a failure: leftover names in the hosts file are harmless.
             _ = self.hosts.write(&meanings(self.places.iter()));
         }
     }
@@ -389,7 +390,7 @@ impl ManagedProxy {
         }
         let mut why = named.former.take_must_restart();
         if why == Some(RestartReason::Reopened) && named.hosts.has_changed() {
-            // The hosts file itself may have the former address: it is put right first.
+            // The edited hosts file may be what points to the former primary: repair it before restarting the proxy.
             (why, named.may_have_strays) = (None, true);
         }
         match why {

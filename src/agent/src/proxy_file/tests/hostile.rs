@@ -89,7 +89,7 @@ fn check_unchanged(text: &str, kind: ProxyKind) -> Result<(), TestCaseError> {
     prop_assert_eq!(template.render(&BTreeMap::new()), Ok(text.to_owned()));
     let mut own = own(&template);
     for (index, placement) in &mut own {
-        // A replica that is listed twice or has a host name is missing in the requested addresses, which would be a change.
+        // Do not request replicas if one is duplicated or has a host name: omitting it would change the file.
         let mut replicas = placement.replicas.clone().unwrap_or_default();
         replicas.sort_unstable();
         replicas.dedup();
