@@ -158,7 +158,7 @@ fn advertise(
 fn own_entry(node_id: NodeId, listen: SocketAddr, own: &HostPort) -> anyhow::Result<HostPort> {
     let ip = listen.ip().to_canonical();
     let same_host = match own.ip() {
-        // Host names are not resolved here. A name for another machine can still be refused if the node listens on loopback.
+        // Host names are not resolved here, but a non-loopback name cannot match a node that listens on loopback.
         None => !ip.is_loopback() || own.is_loopback(),
         Some(entry) => ip == entry || ip.is_unspecified(),
     };

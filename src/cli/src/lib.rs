@@ -222,7 +222,7 @@ pub fn read(
     let line = match CommandLine::try_parse_from(&argv) {
         Ok(line) => line,
         Err(error) => {
-            // Only a text needs the overview of all commands.
+            // Parse again with the overview of all commands, which only help and error texts need.
             let error = help::program().try_get_matches_from(&argv).err().unwrap_or(error);
             return match error.use_stderr() {
                 false => Ok(Invocation::Print(error.to_string())),

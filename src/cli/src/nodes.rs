@@ -171,7 +171,7 @@ fn typed(command: &Command, (option, value): &(&str, Option<OsString>)) -> Optio
         return Some(format!(" {flag} {}", shell::path(value)));
     };
     let value = match argument.get_value_delimiter() {
-        // It asks one node.
+        // This command takes a single node, so pass only the first of the list.
         None if *option == NODE => value.split(',').next().unwrap_or(value),
         _ => value,
     };

@@ -148,7 +148,7 @@ pub(super) fn run_on(
         .and_then(|()| {
             let runtime = runtime.enable_all().build()?;
             let code = runtime.block_on(program);
-            // Does not wait for blocking calls, which could delay the end without limit.
+            // Do not wait for blocking tasks, which could delay the exit indefinitely.
             runtime.shutdown_background();
             code
         });

@@ -78,7 +78,7 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
         failure = node.failed() => {
             service_manager::notify("STOPPING=1");
             if failure == NodeFailure::Removed {
-                // Sends the reply to the client that removed this node through the node itself.
+                // Stop gracefully, so that a client that requested the removal on this node still gets its reply.
                 node.stop().await;
             }
             return Ok(report(&failure));

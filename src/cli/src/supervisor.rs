@@ -152,7 +152,7 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
         redis,
     };
     Ok(Invocation::tool(move || {
-        // One thread, like Redis. Every ready instance forwards, so the load is spread anyway.
+        // A single thread is enough, as for Redis: every ready instance forwards clients, which spreads the load.
         let mut runtime = runtime::Builder::new_current_thread();
         Ok(run_on(&mut runtime, line.log_level, line.log_format, async {
             if config.primary_listen.is_some() {

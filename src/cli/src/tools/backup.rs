@@ -64,7 +64,7 @@ pub fn back_up(key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Result<u8
     if out.is_terminal() {
         bail!("a backup is binary data: redirect it to a file (cfgserver backup > cluster.backup)");
     }
-    // The shell has made the file, perhaps for everyone to read.
+    // The shell created the output file, and may have made it world-readable.
     if fstat(&out).is_ok_and(|metadata| FileType::from_raw_mode(metadata.st_mode) == FileType::RegularFile) {
         fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot restrict the file's permissions")?;
     }

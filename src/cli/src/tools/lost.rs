@@ -221,7 +221,7 @@ fn loss(report: &Value) -> String {
         writes,
         keys: number("keys").unwrap_or_default(),
         bytes: number("bytes").unwrap_or_default(),
-        // Nodes before 0.4.0 do not say it.
+        // Nodes before 0.4.0 do not send `at-least`, so treat any count from a keeper as a lower bound.
         at_least: report["at-least"] == true || report["keeper"].is_string(),
     });
     format_loss(&counted.map_or_else(

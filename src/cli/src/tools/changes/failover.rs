@@ -106,7 +106,7 @@ impl FailoverOptions {
     fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, CommandRefused> {
         let Some(to) = &self.to else { return Ok(None) };
         match group.instances.iter().find(|row| is_at(row, to)) {
-            // A recorded primary that has become a replica may be promoted again. The nodes check that.
+            // The recorded primary may have become a replica, so `--allow-old-data` may name it. The nodes verify that.
             Some(row) if row.is_primary && !self.allow_old_data => {
                 Err(CommandRefused(format!("{to} is already the primary of {}", group.name)))
             }
@@ -154,7 +154,7 @@ async fn coordinate(operator: &Operator, nodes: &ClusterClient, words: &[&str]) 
         };
         match ErrorReplyKind::of(&refusal) {
             ErrorReplyKind::NoGoodPrimary => return Ok(Some(split_code(&refusal).1.to_owned())),
-            // A replica that begins to follow another instance is not connected for a moment.
+            // Retry: a replica that was just repointed to another instance is briefly disconnected.
             ErrorReplyKind::NoGoodReplica if clock.now().since(since) < REPLICA_CONNECT_TIMEOUT_MS => {
                 tokio::time::sleep(POLL_INTERVAL).await
             }
@@ -240,7 +240,7 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let passed_ms = clock.now().since(since);
-        // Nodes may change their leader meanwhile.
+        // Ignore failed queries, because the nodes may be electing a new leader.
         if let Ok(Ok(reply)) = nodes.query(&["SENTINEL", "MASTER", &group.name]).await {
             let master = Fields::parse(&reply)?;
             let now = master.address().map(|address| address.to_string()).unwrap_or_default();

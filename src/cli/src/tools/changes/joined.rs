@@ -221,7 +221,7 @@ async fn wait_for_big_keys(nodes: &ClusterClient, name: &str) -> anyhow::Result<
         if report.held > 0 || !row.is_running() {
             held_at = now;
         }
-        // A new relay has not found its big keys yet in its first report.
+        // Do not trust a single count of zero: a new relay's first report does not include its big keys yet.
         is_copied = row.is_in_sync() || Duration::from_millis(now.since(held_at)) > KEEPER_REPORT_DELAY;
         is_copied || held.has_stalled(report.held, now)
     };
@@ -244,7 +244,7 @@ async fn wait(
             Ok(status) if is_late || status.joined.iter().all(&mut is_over) => return Ok(status),
             Ok(status) if status.joined.iter().all(JoinedRow::is_running) => ran_at = clock.now(),
             Err(error) if is_late => bail!("{error:#}"),
-            // A leader may change meanwhile.
+            // Keep polling after an error, because the nodes may be electing a new leader.
             Ok(_) | Err(_) => {}
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -65,7 +65,7 @@ pub(super) struct WorkBar(Option<(ProgressUnit, ProgressBar)>);
 impl WorkBar {
     /// Draws the progress, or erases the bar if there is none.
     pub(super) fn show(&mut self, progress: Option<Progress>) {
-        // The rate starts anew with other work.
+        // Start a new bar when the unit changes or progress goes backwards, so that the old rate does not carry over.
         let continues = |(unit, bar): &(ProgressUnit, ProgressBar)| {
             progress.is_some_and(|now| now.unit == *unit && now.done >= bar.position())
         };
@@ -77,7 +77,7 @@ impl WorkBar {
         };
         let (_, bar) = self.0.get_or_insert_with(|| {
             let bar = ProgressBar::new(total).with_style(unit.style()).with_position(done);
-            // What was done before this command began does not count for the rate.
+            // Exclude work that was done before this command started from the rate.
             bar.reset_eta();
             (unit, bar)
         });

@@ -171,7 +171,7 @@ pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &ClusterCli
             .chain(options.force.then_some("FORCE"))
             .collect(),
         asking: &options.asking,
-        // A switchover is not confirmed, as with `cfgserver failover`.
+        // Ask only if writes would be lost: as with `cfgserver failover`, a switchover needs no confirmation.
         confirm: &|plan| {
             Ok(!plan.loses_writes || is_confirmed(options.asking.yes, "redis-cluster promote", "Promote it?")?)
         },
@@ -191,7 +191,7 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
         asking: &options.asking,
         confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster replace", "Replace it?"),
         is_done: &|status, plan| {
-            // Its successor may have its address. Nodes before 0.5.0 do not name its id.
+            // Match by id, because the replacement may reuse the address. Nodes before 0.5.0 do not send the id.
             let is_old = |row: &ClusterNodeRow| row.id == plan.node || plan.node.is_empty() && row.address == old;
             !status.instances.iter().any(is_old)
         },
@@ -413,7 +413,7 @@ impl ClusterOperation<'_> {
                     }
                     return Ok(EXIT_OK);
                 }
-                // Only work on slots says why it has ended.
+                // Only slot migrations record why they halted. Report the reason if it alone fails the check.
                 if (self.is_done)(
                     &RedisClusterStatus {
                         halted: String::new(),

@@ -126,7 +126,7 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
         if options.check {
             return Ok(EXIT_PENDING);
         }
-        // Naming it on the command line is the answer.
+        // Naming the lost region with `--lost` counts as the confirmation.
         if options.lost.is_none() {
             if !stdin().is_terminal() {
                 bail!(NeedsOption(format!(
@@ -236,7 +236,7 @@ async fn cancel(operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8
     let clock = Clock::start();
     let since = clock.now();
     loop {
-        // A node that is behind cancels only the moves that it knows.
+        // Repeat the request: a lagging node cancels only the moves that it already knows about.
         send_command(operator, nodes, &["CFG", "BALANCE", "CANCEL"]).await?;
         match remaining_work_with_retry(nodes).await?.balance {
             None => return Ok(EXIT_OK),

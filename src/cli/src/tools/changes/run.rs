@@ -82,7 +82,7 @@ pub fn forget_proxy(options: &ForgetProxyOptions, operator: &Operator, nodes: &C
 /// resume, which stops any other cluster that manages them now. In that case, this prints a warning
 /// and, on a terminal, asks for confirmation.
 async fn may_act(nodes: &ClusterClient) -> anyhow::Result<bool> {
-    // A node that refuses this refuses the switch as well, and says why.
+    // Ignore a refusal here: the node will refuse the resume too, and explain why.
     let others = remaining_work(nodes, None).await?.ok().and_then(|status| status.others);
     let Some(others) = others.filter(|others| !others.is_empty()) else {
         return Ok(true);
@@ -162,7 +162,7 @@ async fn show(nodes: &ClusterClient, group: Option<&str>, printing: ChangesOutpu
     let mut answered: Option<Instant> = None;
     loop {
         let reply = remaining_work(nodes, group).await;
-        // Nodes may restart while a group moves for hours.
+        // Tolerate a short outage while watching: a move can take hours, and nodes may restart meanwhile.
         let is_lately = answered.is_some_and(|at| clock.now().since(at) < UNREACHABLE_TIMEOUT_MS);
         if reply.is_err() && is_lately && printing == ChangesOutput::Watch {
             tokio::time::sleep(WATCH_INTERVAL).await;

@@ -91,7 +91,7 @@ fn handler(name: &str) -> Option<FakeCommandHandler> {
         },
         "PSYNC" => |server, session, arguments, _| stream::psync(server, session.index, session.id, arguments),
         "REPLCONF" => |_, _, arguments, _| match arguments.first().map(uppercase_arg).as_deref() {
-            // An acknowledgement gets no reply.
+            // Redis does not reply to REPLCONF ACK.
             Some("ACK") => Reply::NOTHING,
             _ => Reply::OK,
         },

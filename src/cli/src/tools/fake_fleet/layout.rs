@@ -54,7 +54,7 @@ impl FakeFleetLayout {
                 last - 1,
                 Self::GROUPS_MAX - 1
             ),
-            // There are more members than networks from `network` on.
+            // Every member of a group needs its own network, numbered from `network` up to 255.
             () if self.replicas > most => {
                 format!("with network {} a group can have at most {most} replicas", self.network)
             }

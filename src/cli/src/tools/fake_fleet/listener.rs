@@ -51,7 +51,7 @@ pub(super) async fn instance(shared: ListenerState, index: usize, address: Socke
     loop {
         let now = *process.borrow_and_update();
         match now {
-            // While a process hangs, the listener stays open and the kernel accepts connections, as with a real process.
+            // Only a kill closes the listener: the kernel still accepts connections for a real process that hangs.
             ProcessState::Killed => listener = None,
             ProcessState::Running if listener.is_none() => match net::listen(address) {
                 Ok(new) => listener = Some(new.with_tls(&shared.tls, TlsPolicy::Required)),
@@ -259,7 +259,7 @@ pub struct FakeFleetConfig {
 pub fn start(config: &FakeFleetConfig, clock: Clock) -> anyhow::Result<Tasks> {
     let seed: Arc<str> = random::hex::<12>()?.into();
     let mut count = 0_u64;
-    // 40 digits: 24 random ones for this run, and a counter.
+    // An id has 40 hex digits, as in Redis: 24 are random for this run, and 16 are a counter.
     let new_id = Box::new(move || {
         count += 1;
         Arc::from(format!("{seed}{count:016x}"))

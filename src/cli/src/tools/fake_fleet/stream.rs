@@ -110,7 +110,7 @@ impl FleetServer {
 /// is configured to.
 async fn follow(shared: ListenerState, index: usize, primary: Address) {
     while follows(&shared, index, primary) {
-        // Whatever ends the link, a replica tries again.
+        // Ignore the error: a replica reconnects regardless of why its link broke.
         _ = receive(&shared, index, primary).await;
         set_link(&shared, index, primary, Some(shared.clock.now()));
         tokio::time::sleep(RETRY).await;

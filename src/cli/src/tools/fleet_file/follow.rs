@@ -31,7 +31,7 @@ pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClien
                     true => for_people(&report),
                     false => event(&report).map(|event| format!("{} {event}", utc(clock.wall()))),
                 };
-                // Without their times, equal events are equal.
+                // Compare events without their timestamps, so that a repeated event is printed only once.
                 let key = event(&report).unwrap_or_default();
                 if let Some(line) = line
                     && key != last

@@ -142,7 +142,7 @@ async fn ask(address: Address, login: &ClientCredentials) -> Option<ServerInfoRe
     };
     let mut link = match Link::dial(&place, login.tls.as_ref(), login.request(), SERVER_TIMEOUT).await {
         Ok(link) => link,
-        // This machine is short of something: that says nothing about the server.
+        // A local shortage, such as of file descriptors, does not mean that the server is down.
         Err(LinkError::OwnWant(why)) => return Some(ServerInfoReply::Failed(why)),
         Err(_) => return None,
     };

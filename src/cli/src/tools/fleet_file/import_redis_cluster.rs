@@ -28,7 +28,7 @@ pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &Cl
             view.knows_slots(),
             "{node} is not part of a Redis Cluster with assigned slots"
         );
-        // On different hosts, as far as there are any.
+        // Pick at most one seed per host, so that losing a host leaves the other seeds reachable.
         let mut hosts: BTreeSet<_> = view.own.address.map(|address| address.ip).into_iter().collect();
         let others = view.others.values().filter(|line| line.failing == FailureFlag::No);
         let others: BTreeSet<_> = others.filter_map(|line| line.address).collect();

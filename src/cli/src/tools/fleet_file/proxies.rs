@@ -46,7 +46,7 @@ pub fn import(files: &[ProxyFile], known: &ImportContext) -> ProxyImport {
         for (pool_at, pool) in file.pools.iter().enumerate() {
             let place = format!("{}:{}: pool {}", file.name, pool.line, pool.name);
             let name = match PoolName::new(&pool.name) {
-                // A pool for reads has no name here.
+                // `classify` assigns no name to a read pool, which is not imported.
                 Ok(_) => match sorted.names.get(&(file_at, pool_at)) {
                     Some(name) => name,
                     None => continue,
@@ -205,7 +205,7 @@ impl<'a> Importer<'a> {
             Some(group) => group,
             None => {
                 let group = pool.group_name_for(&name).map_err(|error| error.to_string())?;
-                // The cluster may have it, and the file an old address.
+                // The cluster may already have this group, if the proxy's file has an outdated address for it.
                 if !self.known.cluster.groups.contains_key(&group) {
                     self.imported.fleet.groups.entry(group.clone()).or_default();
                 }
@@ -213,7 +213,7 @@ impl<'a> Importer<'a> {
             }
         };
         self.take_over(&group);
-        // Of a group that no cluster has, the files of all proxies together know the instances.
+        // For a group that is new to the cluster, collect the instances from the files of all proxies.
         if let Some(new) = self.imported.fleet.groups.get_mut(&group) {
             for address in addresses {
                 let is_old = self.old.contains(&(pool.clone(), name.clone(), *address));
@@ -258,7 +258,7 @@ impl<'a> Importer<'a> {
             share(one, other).is_zero() && one.rules.hash_tag == other.rules.hash_tag
         };
         let followers = |config: &PoolConfig| versions.iter().filter(|(_, other)| is_same(config, other)).count();
-        // Of several the first one.
+        // `max_by_key` returns the last maximum, so reverse the order to let the first file win a tie.
         let most = versions.iter().rev().max_by_key(|(_, config)| followers(config));
         let Some((file, config)) = most else {
             return PoolConfig::default();
@@ -298,11 +298,11 @@ impl<'a> Importer<'a> {
 
     fn finish(mut self) -> ProxyImport {
         let fleet = &mut self.imported.fleet;
-        // Groups of pools that were left out after all.
+        // Drop the groups that belong only to skipped pools.
         let servers = fleet.pools.values().flat_map(|pool| &pool.servers);
         let used: BTreeSet<GroupName> = servers.map(|server| server.group.clone()).collect();
         fleet.groups.retain(|name, _| used.contains(name));
-        // Those of a sentinel.conf need no pool: clients may look them up by name.
+        // Keep groups from a sentinel.conf even without a pool: clients may look them up by name.
         let groups = fleet.groups.values();
         let known: BTreeSet<Address> = groups.flat_map(|group| group.instances.clone()).collect();
         for (name, group) in &self.known.sentinel.groups {

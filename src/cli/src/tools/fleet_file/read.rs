@@ -122,7 +122,7 @@ pub fn parse(files: &[SourceFile]) -> Result<ParsedFleet, Vec<FleetFileError>> {
         && tables.len() == files.len()
         && tables.iter().all(|(_, table)| table.is_empty())
     {
-        // What is left of an export that failed would take back every setting.
+        // Reject an empty file, such as a failed export leaves: applying it would reset every setting.
         let fault = "the file has no sections. To reset all of the fleet's settings, add an empty [defaults]";
         reader.fault(source, 0, fault);
     }
@@ -239,7 +239,7 @@ impl FleetParser {
                 self.fault(source, entry.at, fault);
                 continue;
             }
-            // Other tools have `save` as a list: ["900 1", "300 10"].
+            // Accept a list too, because other tools write `save` as ["900 1", "300 10"].
             let value = match entry.value {
                 DeValue::Array(_) => texts(entry.value).ok().map(|texts| texts.join(" ")),
                 value => text(value),
@@ -357,7 +357,7 @@ impl FleetParser {
             }
             let prefixes = texts(entry.value).unwrap_or_default();
             let wrong = prefixes.iter().find_map(|prefix| prefix.parse::<Network>().err());
-            // An address without its length is a typing error more often than a zone of one host.
+            // Require a prefix length: a bare address is more likely a typo than a single-host zone.
             let is_whole = !prefixes.is_empty() && prefixes.iter().all(|prefix| prefix.contains('/'));
             if !is_whole || wrong.is_some() {
                 let fault = match wrong {
@@ -416,7 +416,7 @@ impl FleetParser {
             let fault = "expected [groups.NAME]; a name is 1 to 255 bytes of printable ASCII without spaces or commas";
             return self.fault(source, entry.at, fault);
         };
-        // The instances may stand with a server, and the settings here.
+        // Check only the settings for duplicates: the group's instances may be defined with a pool's server.
         if !self.note(source, entry.at, &["groups", name.as_str(), "settings"]) {
             return;
         }

@@ -182,7 +182,8 @@ pub fn plan(options: &PlanOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
         }
         if !plan.refused.is_empty() {
             print_refusals(&plan, &parsed, options, nodes, &node.address);
-            // What an earlier file changes is as good a plan as any.
+            // A plan that is refused only because a later `apply` superseded the file is still valid:
+            // report it as pending.
             let is_earlier = plan.refused.iter().all(is_reverting);
             return Ok(if is_earlier { EXIT_PENDING } else { EXIT_FAILED });
         }
@@ -225,7 +226,7 @@ pub fn apply(
             }
         }
         request.apply = true;
-        // Exactly what was shown.
+        // Pin the revision, so that exactly the plan that was shown is applied.
         request.revision = Some(options.revision.unwrap_or(plan.revision));
         operator.identify(&mut node.link, FLEET_TIMEOUT).await;
         let mut applied = match node.send("APPLY", &request).await {
@@ -234,7 +235,7 @@ pub fn apply(
                 bail!(unknown(&options.file_args()))
             }
             Ok(Err(refusal)) => {
-                // Somebody was faster: a new plan says it with the places in the files.
+                // Another change may have come first. Plan again, to report the refusals with their file and line.
                 request.apply = false;
                 match node.plan(&request).await {
                     Ok(plan) if !plan.refused.is_empty() => {
@@ -258,7 +259,7 @@ pub fn apply(
         }
         request.apply = false;
         request.revision = None;
-        // So the leader knows a client that asks again and again.
+        // An empty file list tells the leader that this client is polling, so it may use cached Redis settings.
         request.files.clear();
         let (unfinished, parts) = node.wait(&request, nodes, &moved_groups(&applied), options).await?;
         applied.unfinished = unfinished;
@@ -360,7 +361,7 @@ impl FleetRequests for NodeClient {
             .query_document(ask::request(&with_names), "the node's fleet")
             .await?
         {
-            // A node of an earlier release does not know the option.
+            // Retry without NAMES, which older nodes do not support.
             Err(_) => self.query_document(ask::request(words), "the node's fleet").await?,
             fleet => fleet,
         };
@@ -421,7 +422,7 @@ impl FleetRequests for NodeClient {
                     )
                 }
                 Ok(plan) => {
-                    // Somebody has cancelled their moves: they have the instances that they had.
+                    // A move was cancelled by another operator if its group has kept its previous instances.
                     let is_move = |name: &str| ["instances", "split"].contains(&name);
                     let kept = plan.kept.iter().filter(|kept| is_move(&kept.value.name));
                     let mut before = left.take().unwrap_or_default();
@@ -441,7 +442,8 @@ impl FleetRequests for NodeClient {
                         show_joined(&joined, plan.unfinished.len(), json);
                     }
                     let planned = self.planned().await;
-                    // Until its proxies follow, a half has one copy less. Keys are deleted in peace.
+                    // Wait for a split until the proxies have picked it up,
+                    // because one half lacks a replica until then. The key cleanup can finish in the background.
                     let parts = |status: &PlannedStatus| {
                         let mut splits = status.splits.iter();
                         splits.any(|split| split.phase != SplitPhase::Cleaning)
@@ -451,7 +453,7 @@ impl FleetRequests for NodeClient {
                     if let Some(status) = planned.as_ref().filter(|_| !json) {
                         progress.show(status, &clock, nodes);
                     }
-                    // A large copy takes as long as it takes.
+                    // A running full resync is not a stall, however long it takes.
                     if is_late && planned.as_ref().is_some_and(PlannedStatus::has_running_resync) {
                         since = clock.now();
                         left = Some(plan.unfinished);
@@ -465,7 +467,7 @@ impl FleetRequests for NodeClient {
                             groups.join(", ")
                         );
                     }
-                    // No order is sent to the instances of an observed group.
+                    // Do not wait for groups in observe mode: the leader does not reconfigure their instances.
                     let is_observed = |left: &PendingInstanceChange| plan.observed.contains(&left.group);
                     if plan.unfinished.iter().all(is_observed) && !parts || is_late {
                         for finished in plan.unfinished.iter().take(FAULTS_SHOWN) {

@@ -44,7 +44,7 @@ pub fn show_plan(plan: &FleetPlan, files: &str, detail: PlanDetail) -> String {
         return as_it_should_be(plan, files);
     };
     text.push_str(" Nothing was done.\n");
-    // A refusal that no revision answers names its own command.
+    // Suggest `--revision` only if it overrides every refusal. Other refusals print their own command.
     let is_open = plan.refused.iter().all(|refusal| refusal.option == ALLOW_REVERT);
     if !plan.changes.is_empty() && is_open {
         _ = writeln!(
@@ -65,7 +65,7 @@ pub fn show_changes(plan: &FleetPlan, files: &str, detail: PlanDetail) -> String
 fn as_it_should_be(plan: &FleetPlan, files: &str) -> String {
     let (cluster, revision) = (short_cluster_id(&plan.cluster), plan.revision);
     let mut text = format!("Cluster {cluster} matches {files} (revision {revision}).\n");
-    // Instances that do not answer, or would lose their settings at a restart.
+    // Even a matching plan can warn of unreachable instances, or of settings that a restart would lose.
     put_mind(&mut text, plan);
     text
 }
@@ -372,7 +372,7 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
 fn shown(value: &ValueChange) -> String {
     match (value.from.as_str(), value.to.as_str()) {
         ("", "") => value.name.clone(),
-        // Of a password only that it changes.
+        // Equal values are a masked password: show only that it changes.
         (from, to) if from == to => format!("{} (not shown)", value.name),
         ("", to) => format!("{} {to} (new)", value.name),
         (from, "") => format!("{} {from} (removed)", value.name),
@@ -510,7 +510,7 @@ fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: PlanDetail
 /// Formats a refusal, prefixed with its file and line.
 pub fn show_refusal(refusal: &FleetRefusal, place: Option<&(String, usize)>, files: &str) -> String {
     let place = place.map(|(file, line)| format!("{file}:{line}: ")).unwrap_or_default();
-    // What to type is a whole command here.
+    // Expand the option that the refusal suggests into a complete command.
     let typed = |line: &String| line.replacen(": --", &format!(": cfgserver apply {files} --"), 1);
     let mut lines = refusal.lines.iter().map(typed);
     let first = lines.next().unwrap_or_default();

@@ -146,7 +146,7 @@ impl<'a> FleetFileEditor<'a> {
         {
             add(None, &joined_section(name, pools));
         }
-        // Their instances stand with a server, and now they have settings of their own.
+        // A group that is defined only through a pool's server needs a new section when it gets its own settings.
         for (name, group) in &self.wanted.groups {
             let known = self.file.groups.get(name).filter(|_| !self.sections.contains(name));
             if known.is_some_and(|known| known.own != group.own) {
@@ -327,7 +327,7 @@ fn instances(item: &mut Item, file: &FleetGroup, wanted: &FleetGroup) {
 /// Updates the group settings and Redis settings in a section. Adds new ones only if `may_add`.
 fn own(section: &mut Item, file: &SettingOverrides, wanted: &SettingOverrides, may_add: bool) {
     change(section, &values(file), &values(wanted), may_add);
-    // A setting may stand there under its old name.
+    // Match by canonical name, because the file may use a Redis setting's old name.
     let is_it = |key: &str, name: &str| redis_settings::find(&normalize_key(key)).is_some_and(|row| row.name == name);
     part(
         section,

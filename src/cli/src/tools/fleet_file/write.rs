@@ -326,7 +326,6 @@ fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, TomlSettings>) -> TomlSet
     for values in groups {
         common.retain(|name, value| is_same(values.get(name), Some(value)));
     }
-    // Redis Clusters would inherit it too.
     common.retain(|name, _| fleet.redis_clusters.is_empty() || !RedisClusterConfig::SETTINGS.contains(name));
     for pool in fleet.pool_settings.values() {
         let pool = values(pool);

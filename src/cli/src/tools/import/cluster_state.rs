@@ -154,7 +154,7 @@ fn put_group(text: &mut String, name: &GroupName, standing: &ExistingGroup) {
     let (mut renamed, mut secrets) = (String::new(), String::new());
     for row in TABLE {
         let (option, value) = (row.name, standing.setting(row.name));
-        // Sentinel's own defaults are not written, as it does not write them.
+        // Omit default values, as Sentinel does in its own file.
         if value.is_empty() || value == row.default_value().to_string() {
             continue;
         }

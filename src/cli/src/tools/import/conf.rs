@@ -173,7 +173,7 @@ impl SentinelConfParser {
                 }
                 self.depth -= 1;
             }
-            // One message is enough for a file that includes itself.
+            // Report only the first error, because a file that includes itself would cause many.
             Err(_) if self.incomplete => {}
             Err(fault) => {
                 self.refuse(line, format!("include: {fault}"));
@@ -239,7 +239,7 @@ impl SentinelConfParser {
         }
         match (name, &values[0]) {
             ("dir", folder) => self.folder.push(String::from_utf8_lossy(folder).as_ref()),
-            // The last value counts.
+            // If the directive is repeated, the last value wins.
             ("tls-replication", value) => self.speaks_tls = value.eq_ignore_ascii_case(b"yes"),
             ("requirepass", password) => {
                 self.users.require(password);

@@ -93,7 +93,7 @@ impl SentinelGroupBuilder {
                 self.settings.insert(name, ImportValue::Plain(number.to_string()));
             }
             SentinelRepresentation::Text | SentinelRepresentation::HiddenText => match text_arg(&values[1], name)? {
-                // As it does in Sentinel.
+                // An empty value unsets the option, as in Sentinel.
                 "" => _ = self.settings.remove(name),
                 text if row.is_secret => _ = self.settings.insert(name, ImportValue::Secret(text.to_owned())),
                 text => _ = self.settings.insert(name, ImportValue::Plain(text.to_owned())),
@@ -115,7 +115,7 @@ impl SentinelGroupBuilder {
 
     /// Returns the finished group, once all lines have been read.
     pub(super) fn build(mut self, name: GroupName) -> SentinelGroup {
-        // While a promotion is not finished, the promoted instance stands among the replicas, too.
+        // During an unfinished failover, Sentinel also lists the promoted instance as a replica.
         self.replicas.remove(&self.primary);
         if !self.renamed.is_empty() {
             self.settings
@@ -146,14 +146,14 @@ fn place(values: &[Bytes], directive: &str) -> Result<SentinelEndpoint, String> 
 pub(super) fn convert_number(row: &SettingSpec, number: u64, notes: &mut Vec<String>) -> Result<u64, String> {
     let name = row.name;
     match row.kind {
-        // A Sentinel takes a number that is meant as seconds; a node would refuse the whole group.
+        // Sentinel accepts a value that was meant as seconds, but a node would refuse the whole group.
         SettingValueKind::Ms { least, .. } if number < least => {
             Err(format!("{name}: the unit is milliseconds, and the minimum is {least}"))
         }
         SettingValueKind::Count { .. } if u32::try_from(number).is_err() => {
             Err(format!("{name}: the number is too large"))
         }
-        // A Sentinel waits for the failover's timeout then before it turns the replicas; a node does not.
+        // With 0, Sentinel repoints the replicas only after the failover timeout. Nodes have no such mode.
         SettingValueKind::Count { least: 1, .. } if number == 0 => {
             notes.push(format!(
                 "{name} 0 becomes 1: with 0, the replicas would replicate from a new primary only after failover-timeout"

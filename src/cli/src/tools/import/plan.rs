@@ -262,7 +262,7 @@ impl GroupPlan {
         };
         let mut requests = Vec::new();
         if matches!(new.primary, SentinelEndpoint::Named(..)) {
-            // Without it, no host name is taken at all.
+            // Nodes reject all host names unless `resolve-hostnames` is on.
             requests.push(words(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"]));
         }
         if new.replaces.is_some() {
@@ -341,7 +341,7 @@ fn decide(
 
 fn change(standing: &ExistingGroup, option: &'static str, to: &ImportValue) -> Option<SettingChange> {
     let from = standing.setting(option);
-    // A password is never equal to what is shown of one.
+    // A password always counts as changed, because the cluster shows only a masked value.
     let same = !matches!(to, ImportValue::Secret(_)) && to.to_string() == from;
     let to = match to {
         ImportValue::RenamedCommands(names) => ImportValue::RenamedCommands(renamed(from, names)),
@@ -440,7 +440,7 @@ fn settings(
     let mode = match (options.mode, standing) {
         (Some(mode), _) => Some(mode),
         (None, None) => Some(GroupMode::Observe),
-        // A group that is monitored anew keeps its mode.
+        // A managed group that `--replace` recreates stays in manage mode.
         (None, Some(standing)) if options.replace && standing.setting(MODE.name) == "manage" => Some(GroupMode::Manage),
         (None, Some(_)) => options.replace.then_some(GroupMode::Observe),
     };

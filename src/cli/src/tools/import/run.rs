@@ -61,7 +61,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     let source = read_source(import).await?;
     let mut to = import.to.clone();
     if to.login.user.is_empty() && to.login.password.is_none() {
-        // An earlier import may have given this password to the cluster.
+        // Try the source's `requirepass`: an earlier import may have made it the cluster's password.
         to.login.password.clone_from(&source.required_password);
     }
     let mut node = NodeClient::connect_any(&to).await?;
@@ -124,10 +124,10 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     }
     import.operator.identify(&mut node.link, CALL_TIMEOUT).await;
     let carried_out = node.carry_out(&plan, import.beside_sentinels).await;
-    // Below the lines of a thousand groups.
+    // Print the warning about Sentinels last, or the output for many groups would bury it.
     say(&sentinels.text);
     let failed = carried_out.map_err(|fault| {
-        // The cluster has groups now, so that a repeated import would leave it open.
+        // The cluster has groups now, so a repeated import without `--users` would leave it unauthenticated.
         match plan.users.iter().any(|user| !user.is_done()) {
             true => fault.context("the users have not been imported yet: run the command again with --users"),
             false => fault,
@@ -138,7 +138,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     if import.skip_refused {
         again.skip_refused();
     }
-    // Last: afterwards this connection may lack the permission to look again.
+    // Set the users last: afterwards this connection may no longer be allowed to query the cluster.
     let failed = failed + node.set_users(&plan.users).await?;
     finish(failed, &again)
 }
@@ -225,7 +225,7 @@ async fn ask_sentinel(sentinel: &RemoteServer) -> anyhow::Result<ImportSource> {
         let sentinels = ask(|name| ["SENTINEL", "SENTINELS", name]);
         let mut replicas = call(&mut link, &replicas).await?;
         if replicas.iter().any(|answer| matches!(answer, RedisReply::Error(_))) {
-            // Before 5.0 there was no other name.
+            // Sentinels before Redis 5.0 know only SENTINEL SLAVES.
             replicas = call(&mut link, &slaves).await?;
         }
         let sentinels = call(&mut link, &sentinels).await?;
@@ -329,7 +329,7 @@ impl ImportRequests for NodeClient {
     async fn do_one(&mut self, group: &GroupPlan, insists: bool) -> anyhow::Result<Option<String>> {
         for mut words in group.requests() {
             if insists {
-                // Said twice, it is not refused.
+                // Giving `mode manage` twice overrides the node's refusal to manage a group that Sentinels watch.
                 let manage = [MODE.name, mode_name(GroupMode::Manage)].map(str::to_owned);
                 let is_there = words.windows(manage.len()).any(|pair| pair == manage);
                 words.extend(is_there.then_some(manage).into_iter().flatten());

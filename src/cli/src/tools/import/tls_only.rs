@@ -33,7 +33,7 @@ pub(super) async fn among(places: &[SentinelEndpoint]) -> BTreeSet<SentinelEndpo
             found.extend(those.map(|(place, _)| place.clone()));
         }
     };
-    // What was not asked by then is no fault.
+    // A timeout is not an error: endpoints that were not probed in time are assumed to accept plaintext.
     _ = tokio::time::timeout(TOTAL_TIMEOUT, all).await;
     found
 }

@@ -239,7 +239,7 @@ pub fn read_users(reply: &Reply) -> Result<Users, ReplyError> {
         let user = users
             .preview_rules(&name, &rules, &PermissiveVocabulary)
             .map_err(|_| malformed)?;
-        // Listed in any case. Only one that was changed counts as set.
+        // ACL LIST always includes the default user, so count it as configured only if it was modified.
         let untouched = name == UserName::default() && without_payload(&user) == User::unrestricted();
         if !untouched {
             users.put(name, user);

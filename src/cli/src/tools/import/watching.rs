@@ -44,7 +44,7 @@ pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> 
                 None => continue,
             },
         };
-        // A group that is replaced is there, at another address.
+        // Ask under a temporary name: a group that is being replaced still exists, at another address.
         let name = address.map_or_else(|| group.name.clone(), |_| format!("{}-new", group.name));
         let (Ok(name), Ok(shown)) = (GroupName::new(&name), GroupName::new(&group.name)) else {
             continue;
@@ -83,7 +83,7 @@ pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> 
 }
 
 async fn ask(nodes: &ClusterClient, request: &FleetRequest) -> anyhow::Result<fleet::FleetPlan> {
-    // On a connection of its own: after a reply that comes too late, the other one could not be used.
+    // Use a separate connection: a reply that arrives after the timeout would make the import's connection unusable.
     NodeClient::connect_any(nodes).await?.plan(request).await
 }
 

@@ -97,7 +97,7 @@ fn shortened(text: &str) -> String {
 pub(super) fn without_expired(commands: &[u8], now: Timestamp) -> Result<Vec<u8>, StreamError> {
     let mut lives = ExpiryTracker::new(now);
     each(commands, |command| _ = lives.observe(command))?;
-    // Other deletions are not saved.
+    // All deletions here were made by clients, because other deletions are never saved.
     let answers = DeletionLookup::all_by_clients(lives.unresolved_keys());
     let (mut tally, mut living) = (WriteTally::new(lives.second_pass(answers)), Vec::new());
     each(commands, |command| {

@@ -29,7 +29,7 @@ pub(super) fn resolve(status: &FleetStatus, word: &str) -> Option<StatusView> {
         "nodes" => StatusView::Nodes,
         "regions" => StatusView::Regions,
         "zones" => StatusView::Zones,
-        // A pool, zone or region of this name wins.
+        // A pool, zone or region with this name takes precedence over the view.
         "replicas" | "lag" => thing(status, word).unwrap_or(StatusView::Replicas),
         _ => return thing(status, word),
     };
@@ -90,7 +90,7 @@ pub(super) fn unknown(status: &FleetStatus, groups: &[&str], word: &str) -> Stri
     let names = names.chain(status.zones.iter().map(|row| row.name.as_str()));
     let names = names.chain(status.hosts.iter().map(|row| row.host.as_str()));
     let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
-    // A part of a name is rather meant than another word that is like it. Two letters are in many names.
+    // Prefer a name that contains the word to a similarly spelled one. Two letters would match too many names.
     let with_it = names.iter().copied().find(|name| word.len() > 2 && name.contains(word));
     let hint = match with_it.or_else(|| closest(word, names.iter().copied())) {
         Some(meant) => format!("did you mean {meant}?"),

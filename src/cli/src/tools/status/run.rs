@@ -220,7 +220,7 @@ async fn call<T: Document + DeserializeOwned>(
         Err(refusal) => bail!(refusal),
     };
     let further: Vec<Vec<Bytes>> = status.further().into_iter().map(|request| request.0).collect();
-    // There is something to show without them.
+    // Ignore a failure of the follow-up queries: the status is still worth showing without them.
     let replies = match further.is_empty() {
         true => Some(Vec::new()),
         false => node.link.call(&further, FOLLOW_UP_TIMEOUT).await.ok(),

@@ -62,7 +62,7 @@ pub fn show(status: &FleetStatus, about: &StatusView, detail: PlanDetail) -> Str
             };
             format!("{}\n{proxies}", pools(status, detail, ROWS_ALONE, "--full"))
         }
-        // They are not about this picture.
+        // These views are not rendered from the fleet status.
         StatusView::Unused | StatusView::Groups | StatusView::Group(_) => String::new(),
     };
     format!("{text}\n{tables}")
@@ -125,7 +125,7 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
         findings,
         groups,
         highest_lag(status),
-        // Without the leader, nothing is known of their relays.
+        // Omit joined pools unless the leader has replied (`proxies` is set): only the leader knows their relays.
         status
             .proxies
             .as_ref()

@@ -55,7 +55,7 @@ pub(super) fn classify(files: &[ProxyFile], known: &ServerIndex<'_>) -> PoolClas
     let mut versions: BTreeMap<PoolName, Vec<PoolDefinition<'_>>> = BTreeMap::new();
     for (file_at, file) in files.iter().enumerate() {
         for (pool_at, pool) in file.pools.iter().enumerate() {
-            // Without a good name the pool is refused later.
+            // Skip a pool with an invalid name: `import` reports it later.
             if let Ok(name) = PoolName::new(&pool.name) {
                 let version = PoolDefinition::new((file_at, pool_at), &file.name, pool, known);
                 versions.entry(name).or_default().push(version);
@@ -153,7 +153,7 @@ impl PoolClassification {
             let mut others = all.iter().copied().chain(in_cluster);
             let other = others.find(|(other, _)| known.relation(*other, address) == AddressRelation::StaleAddress);
             if let Some((other, file)) = other {
-                // Of two silent ones, the first counts.
+                // If neither address responds, treat the one that was listed first as current.
                 let (file, old, new) = match known.is_unknown(address) {
                     true => (version.file, address, other),
                     false => (file, other, address),

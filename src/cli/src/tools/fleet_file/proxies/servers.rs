@@ -160,7 +160,7 @@ impl<'a> ServerIndex<'a> {
                     "they belong to the groups {group} and {other_group}"
                 ));
             }
-            // The instances of a group need not be reachable from here.
+            // A known group's instance is not stale just because this machine cannot reach it.
             (Some(group), None) if asked(one).is_none() => return self.beside(group, other),
             (None, Some(group)) if asked(other).is_none() => return self.beside(group, one),
             _ => {}
@@ -193,7 +193,8 @@ fn relation((one, info): (Address, &InstanceInfo), (other, others): (Address, &I
     let is_one_process = info.run_id.is_real() && info.run_id == others.run_id;
     let follows =
         |replica: &InstanceInfo, primary: Address| replica.role == Role::Replica && replica.primary == Some(primary);
-    // A master that was filled from a backup of the other one shares its history, and is another server all the same.
+    // Two primaries are distinct servers even with the same replication ID:
+    // one may have been restored from the other's backup.
     let is_copy = info.role == Role::Replica || others.role == Role::Replica;
     let replid = |info: &InstanceInfo| info.lineage.as_ref().map(|lineage| lineage.replid.clone());
     let is_one_stream = is_copy && replid(info).is_some() && replid(info) == replid(others);

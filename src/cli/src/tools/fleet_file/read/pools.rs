@@ -172,7 +172,7 @@ impl FleetParser {
             self.fault(source, at, fault);
             return None;
         };
-        // Of two servers with one name the second one is the fault.
+        // Overwrite an earlier location, so that a duplicate server name is reported at its second occurrence.
         let part = vec!["pools".to_owned(), pool.to_string(), name.to_string()];
         self.parsed.places.insert(part, source.place(at));
         if let Some(instances) = instances {

@@ -80,7 +80,7 @@ impl FleetDocument {
         let Some(toml_edit::Item::Table(mut table)) = removed else {
             return;
         };
-        // Sections below it, such as [groups.NAME.redis], may stand before it, and have comments above them, too.
+        // Visit subsections such as [groups.NAME.redis] too: they may precede the section and have their own comments.
         let mut parts: Vec<(isize, String)> = Vec::new();
         visit(&mut table, &mut |part: &mut Table| {
             let above = part.decor().prefix().and_then(|prefix| prefix.as_str());

@@ -183,7 +183,7 @@ pub(super) enum ListSlot {
 /// ones.
 pub(super) fn set_endpoints(item: &mut Item, places: &[Endpoint]) {
     let Some(list) = item.as_array_mut() else {
-        // One text with commas.
+        // The file has the list as one comma-separated string, so keep that form.
         let texts: Vec<String> = places.iter().map(ToString::to_string).collect();
         return replace(item, texts.join(", ").into());
     };
@@ -233,7 +233,7 @@ pub(super) fn arrange(list: &mut Array, order: Vec<ListSlot>) {
     } else {
         " ".to_owned()
     };
-    // Comments that are not about a removed entry go to the next one that stays.
+    // Comments above a removed entry that are not about it move to the next remaining entry.
     let mut carried = String::new();
     for at in 0..pieces.len() {
         let next = pieces
@@ -283,7 +283,7 @@ pub(super) fn arrange(list: &mut Array, order: Vec<ListSlot>) {
 
 /// Splits a list into the rest of the line after `[`, the entries, and the text before `]`.
 fn take_apart(list: &Array, has_lines: bool) -> (String, Vec<DecoratedEntry>, String) {
-    // The rest of a line belongs to the entry before it, although it stands behind the comma.
+    // A trailing comment belongs to the preceding entry, but the parser attaches it to the next one after the comma.
     let split = |text: String| match text.find('\n').filter(|_| has_lines) {
         Some(end) => (text[..end].to_owned(), text[end..].to_owned()),
         None => (String::new(), text),

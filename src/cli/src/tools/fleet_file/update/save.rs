@@ -24,7 +24,7 @@ pub fn update_files(files: &[PathBuf], nodes: &ClusterClient) -> anyhow::Result<
     };
     let (place, known) = block_on(async {
         let mut node = NodeClient::connect_any(nodes).await?;
-        // With what the last `apply` wanted.
+        // APPLIED also returns the last applied fleet, which is the base of the three-way merge.
         let known: KnownFleet = node.fleet(&["CFG", "FLEET", "APPLIED"]).await?;
         Ok((node.address, known))
     })?;

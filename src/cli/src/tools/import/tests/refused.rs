@@ -130,7 +130,7 @@ fn what_cannot_be_seen_is_named_once() {
             "{text}: {faults:?}"
         );
     }
-    // Such a password was drawn, not forgotten.
+    // A password that merely contains `${...}` is a random one, not an unexpanded placeholder.
     parsed("sentinel monitor a 10.0.0.1 6379 2\nsentinel auth-pass a x${y}z");
 }
 

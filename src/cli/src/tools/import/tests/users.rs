@@ -5,7 +5,7 @@ use cfgserver_model::resp::Reply;
 
 use super::*;
 
-const HASH: &str = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b"; // of `secret`
+const HASH: &str = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b"; // SHA-256 of `secret`
 const UNTOUCHED: &str = "user default on nopass ~* &* +@all";
 
 fn plan(conf: &str, listed: &[&str], secrets: SecretPolicy) -> Vec<UserPlan> {
