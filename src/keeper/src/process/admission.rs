@@ -89,7 +89,7 @@ impl Keeper {
             candidates.retain(|(_, kept)| names_it(kept));
         }
         candidates.truncate(CANDIDATES_MAX);
-        // It gets nothing until it has a reply, and says so.
+        // The connecting replica is the candidate whose INFO shows that it is still waiting for this keeper.
         let asked = candidates.into_iter().map(|(address, kept)| async move {
             let target = InstanceTarget::new(address, &kept.desired.borrow().login).with_tls(&self.config.tls);
             let (_, info) = connect_and_info(&target).await?;
@@ -110,7 +110,6 @@ impl Keeper {
         kept: &Arc<HostedGroup>,
         replica: &ReplicaHandshake,
     ) -> Result<(), String> {
-        // Whoever may log in to an instance of the group may have its data.
         let login = replica.auth_request.clone();
         let key = (kept.name.clone(), login.clone());
         if lock(&self.accepted).contains(&key) {

@@ -40,7 +40,7 @@ pub(super) async fn poll_nodes(keeper: Arc<Keeper>) {
         };
         faults += 1;
         if faults == nodes.addresses.len() {
-            // What is followed stays so.
+            // The keeper continues with its last assignment.
             warn!(target: "cfgserver::keeper", node = %place, %why, "no node is reachable");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -57,7 +57,7 @@ async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyh
     let replies = link.call(&requests, REPLY_TIMEOUT).await?;
     let login = &keeper.config.nodes.login;
     match replies.first() {
-        // It knows what was asked for last.
+        // The assignment has not changed since `digest`.
         Some(Reply::Simple(_)) => {}
         Some(Reply::Bulk(text)) => {
             let wanted: KeeperAssignment = serde_json::from_slice(text)?;
@@ -71,6 +71,6 @@ async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyh
         _ => bail!("unexpected reply"),
     }
     *lock(&keeper.joined.last_node_reply) = keeper.clock.now();
-    // Without a leader nothing is decided, and that passes.
+    // Ignore the reply to the report: without a leader the nodes cannot act on it, and that is temporary.
     Ok(())
 }

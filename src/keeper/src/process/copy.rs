@@ -51,7 +51,7 @@ pub(super) async fn forward_full_resync(
     replica: &ReplicaHandshake,
     stream: &mut Stream,
 ) -> Result<StreamStart, String> {
-    // A copy fills the link between the regions: few at a time.
+    // Limit concurrent full resyncs, because each can saturate the link between the regions.
     let _turn = while_waiting(stream, keeper.copies.acquire()).await?;
     if !keeper.allow_full_resync(address) {
         return Err("the replica has just had a full resync".to_owned());
@@ -66,7 +66,8 @@ pub(super) async fn forward_full_resync(
     let next = copy.offset + 1;
     let generation = {
         let history = kept.history();
-        // An instance names the offset of a copy before it has sent the writes up to there: they arrive meanwhile.
+        // Accept `Ahead` too: the instance announces the snapshot's offset before the keeper has received the writes up
+        // to it, and they arrive during the transfer.
         if !matches!(
             history.extent().offer(&copy.replid, next),
             PsyncOffer::Continue | PsyncOffer::Ahead
@@ -89,7 +90,8 @@ pub(super) async fn forward_full_resync(
     {
         first.extend_from_slice(&bytes);
     }
-    // Redis removes its data before it finds out that it cannot load the new ones, and asks again at once. It has not begun yet.
+    // Check the RDB version before forwarding any of the snapshot:
+    // Redis discards its data before it finds out that it cannot load the new data, and then retries at once.
     let version = rdb_version(&first);
     if let Some((receiver, version)) = receiver
         .as_ref()
@@ -158,7 +160,7 @@ async fn choose(
         if counts_keepers(&info) || info.is_syncing_or_loading() {
             continue;
         }
-        // Another region would have no whole copy.
+        // Skip a replica that has dropped keys, or the other region would get incomplete data.
         if info.role == Role::Replica && primary.as_ref().is_some_and(|primary| has_dropped_keys(&info, primary)) {
             why = format!("{source} has dropped keys");
             continue;
@@ -168,7 +170,7 @@ async fn choose(
         }
         newer = newer.or(Some((source, link)));
     }
-    // It may send older data than its release can have, or that is unknown: the first bytes decide.
+    // Fall back to a newer release: its RDB version may still be loadable, which the snapshot's header will show.
     newer.ok_or(why)
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn save(keeper: Arc<Keeper>) {
             limit: Timestamp(now.0.saturating_sub(keeper.config.retention_ms)),
             bytes_max: keeper.config.disk_bytes,
         };
-        // A keeper that is restarted often must expire the groups that it has just opened.
+        // Expire newly opened groups at once: a keeper that restarts often may never reach the periodic expiry.
         let has_other_groups = known_groups.replace(groups.len()) != Some(groups.len());
         let saving = tokio::task::spawn_blocking(move || {
             let mut fault = flush(&groups, &folder, now);
@@ -94,7 +94,7 @@ fn flush(groups: &[Arc<HostedGroup>], folder: &Path, now: Timestamp) -> Option<s
         }
     }
     if is_written {
-        // One call for all files.
+        // A single `syncfs` replaces an fsync for every file.
         let synced = File::open(folder).and_then(|folder| Ok(rustix::fs::syncfs(&folder)?));
         fault = fault.or(synced.err());
     }
@@ -116,14 +116,14 @@ fn check(folder: &Path) -> std::io::Result<()> {
 fn expire(groups: &[Arc<HostedGroup>], dir: &Path, retention: Retention, now: Timestamp) -> std::io::Result<()> {
     let mut left: VecDeque<(u64, ArchivedHistory)> = VecDeque::new();
     for archive in left_behind::list(dir)? {
-        // Archiving does not make data younger: a restarted keeper archives what it finds.
+        // Expire by write time, not archive time: a restarted keeper archives whatever old data it finds.
         if log::expire_closed(&archive.path, retention.limit)? {
             left.push_back((archive.bytes(), archive));
         } else {
             fs::remove_dir_all(archive.path)?;
         }
     }
-    // A full disk may refuse a new segment, and needs the removals all the more.
+    // Return a rotation error only after the removals: a full disk may refuse a new segment, and needs them most.
     let rotated = groups
         .iter()
         .try_for_each(|kept| kept.rotate_if_idle(retention.limit, now));

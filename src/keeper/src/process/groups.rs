@@ -121,7 +121,7 @@ impl Keeper {
                     lock(&self.accepted).retain(|(of, _)| of != name);
                 }
                 if !kept.desired.borrow().instances.is_subset(&group.instances) {
-                    // Some may have to go: all ask again.
+                    // An instance has left the group, so make all replicas reconnect and pass admission again.
                     kept.update_history(HistoryBuffer::invalidate_readers);
                 }
                 kept.desired.send_if_modified(|now| {
@@ -178,7 +178,7 @@ impl Keeper {
             faults.entry(name.clone()).or_insert_with(|| why.to_owned());
         }
         if all.len() < wanted.groups.len() {
-            // Its folder is being opened.
+            // A group whose directory is still being opened counts as waiting.
             let known: BTreeSet<&GroupName> = all.iter().map(|kept| &kept.name).collect();
             waiting.extend(wanted.groups.keys().filter(|name| !known.contains(name)).cloned());
         }

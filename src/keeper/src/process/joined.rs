@@ -101,7 +101,7 @@ pub(super) async fn run_group_tasks(keeper: Arc<Keeper>, kept: Arc<HostedGroup>)
         .await
         .is_ok()
     {
-        // Boxed: most groups are never joined, and would each carry the memory for it.
+        // Box the future: most groups are never joined, and each group's task would otherwise reserve its memory.
         Box::pin(futures_util::future::join(
             notes::publish_notes(&keeper, &kept),
             check::check(&keeper, &kept),
@@ -192,7 +192,7 @@ async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair
         };
         let running = async {
             keeper.check_heard()?;
-            // Boxed, as all that connects: each of a thousand quiet relays would carry the memory for it.
+            // Box futures that connect, or each of a thousand idle relays would reserve their memory.
             let begun = Box::pin(begin::start_relay(&keeper, &pair, &mut gaps)).await?;
             session.run(begun).await
         };

@@ -161,7 +161,7 @@ impl HostedGroup {
             None => Err(io::ErrorKind::NotFound.into()),
         };
         let found = tokio::task::spawn_blocking(reading).await;
-        // Another history may have been written meanwhile.
+        // Discard the bytes if the history changed during the read: they may belong to the new one.
         if self.history().generation != generation {
             return None;
         }
@@ -199,7 +199,7 @@ impl HostedGroup {
                 Ok(true)
             }
             Err(error) => {
-                // What is there may be incomplete. It is written anew from the memory.
+                // The log on disk may be incomplete now, so the next save rewrites it from memory.
                 disk.log = None;
                 self.update_history(HistoryBuffer::forget_saved);
                 Err(error)
@@ -373,7 +373,7 @@ mod tests {
             }
         });
         assert!(kept.save(NOW).unwrap());
-        // The next primary has only the first part, and writes nothing yet.
+        // The new primary has only the first part, and has not written anything yet.
         let end = (600 << 10) + 1;
         kept.archive(Some(end), NOW).unwrap();
         kept.update_history(|history| history.truncate(end));

@@ -78,7 +78,7 @@ pub(super) fn finish(draft: &Path, folder: &Path, now: Timestamp) -> io::Result<
 /// Archives the whole history in this directory.
 pub(super) fn archive_folder(folder: &Path, now: Timestamp) -> io::Result<()> {
     match finish(folder, folder, now) {
-        // Nothing has arrived since it began.
+        // The directory does not exist if nothing has been received since the history began.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         left => left,
     }
@@ -91,11 +91,11 @@ pub(super) fn archive_unassigned(dir: &Path, groups: &BTreeSet<String>, now: Tim
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_other = !name.contains('.') && !groups.contains(&name);
-        // There may be folders that are not the keeper's.
+        // Archive only directories with a log: others, such as `lost+found`, are not the keeper's.
         if is_other && log::exists_in(&entry.path()) {
             archive_folder(&entry.path(), now)?;
         }
-        // It was not complete when that process ended.
+        // A draft is an archive that the previous process did not finish.
         if name.ends_with(DRAFT) && log::exists_in(&entry.path()) {
             fs::remove_dir_all(entry.path())?;
         }
@@ -233,7 +233,7 @@ fn save_from(
         fs::remove_file(file)?;
         return Ok(None);
     }
-    // Each new process of this keeper writes the file again, which must not delay its expiry.
+    // Backdate the file: every restart of the keeper rewrites it, which must not postpone its expiry.
     log::set_modified_at(&fs::File::open(&file)?, place.at);
     Ok(Some(KeeperLossReport {
         switch: left.switch,
@@ -378,7 +378,7 @@ mod tests {
             stream(&["SET a 2", "PING", "SET b 2", "DEL a"]),
         );
         let first = 101 + shared.len() as u64;
-        // The last command has not arrived whole.
+        // The last command was received only in part.
         let lost = lost.slice(..lost.len() - 2);
         let (mut log, _) = SegmentLog::open(&folder, NOW).unwrap();
         log.write(&ReplicationIds::new("a"), (101, 101), &[shared, lost], NOW)

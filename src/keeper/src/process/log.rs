@@ -126,7 +126,7 @@ impl SegmentLog {
             log.files.push_back(Segment {
                 first,
                 bytes: metadata.len(),
-                // A clock that was ahead must not keep the data until that time.
+                // Clamp a timestamp from a clock that ran ahead, which would postpone the segment's expiry.
                 written_at: modified_at(&metadata)?.min(now),
                 marks: Vec::new(),
             });
@@ -257,7 +257,7 @@ impl SegmentLog {
             return Ok(());
         };
         if let Err(error) = written {
-            // Half a block would hide the next ones.
+            // Truncate the partial block: recovery stops at the first bad one.
             file.set_len(known.bytes)?;
             set_modified_at(&file, known.written_at);
             return Err(error);
@@ -294,7 +294,7 @@ impl SegmentLog {
         let Some((place, mut file)) = self.find(next)? else {
             return Ok(());
         };
-        // It begins before the cut, or exactly there: then nothing is to be cut unless there is more.
+        // The block starts at or before the cut. If there is no block, the log ends here and nothing needs cutting.
         let Some(block) = read_block(&mut file, place.offset)? else {
             return Ok(());
         };

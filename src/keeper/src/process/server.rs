@@ -82,7 +82,7 @@ pub(super) async fn serve(keeper: Arc<Keeper>, listener: Listener, tasks: Tasks)
         let keeper = keeper.clone();
         tasks.spawn_until_stopped("replica", async move {
             if stream.prepare().is_ok() {
-                // The end of a connection is no news: the replica connects again.
+                // Ignore connection errors: the replica reconnects.
                 _ = session(&keeper, stream, peer).await;
             }
         });
@@ -178,7 +178,7 @@ async fn find_offer(kept: &HostedGroup, id: &str, offset: Option<u64>) -> Resync
         }
     };
     let mut offered = look();
-    // The replica has just copied the primary, and is some bytes ahead.
+    // Wait for the keeper to catch up: a replica that has just synced from the primary can be slightly ahead.
     for _ in 0..CATCH_UP_POLLS_MAX {
         if offered.offer != PsyncOffer::Ahead {
             break;
@@ -241,7 +241,7 @@ async fn synchronise(
         let why = "its group speaks TLS: set tls-replication yes on the replica";
         return refuse(&mut stream, why).await;
     }
-    // FAILOVER: a primary wants this keeper to take its place.
+    // An extra argument means `PSYNC ... FAILOVER`: a primary is asking this keeper to take its place.
     if request.len() > 3 {
         return send(&mut stream, &Reply::error("ERR A keeper cannot be a primary")).await;
     }
@@ -267,7 +267,7 @@ async fn synchronise(
                 delay: pause_of(&kept, from),
             }
         }
-        // It may catch up, or learn the new name of its history.
+        // Avoid a full resync: after reconnecting, the keeper may catch up or learn the new replication ID.
         _ if source.connected.is_none() => {
             return refuse(&mut stream, "the keeper receives nothing at the moment").await;
         }
@@ -356,7 +356,8 @@ async fn pass_on(kept: &HostedGroup, mut stream: Stream, begin: StreamStart) -> 
             };
             let bytes = parts.iter().map(|part| part.len()).sum::<usize>();
             from += bytes as u64;
-            // Not kept between the rounds: there may be thousands of replicas. A single part fills it, and is not copied.
+            // Allocate the buffer per round, because there may be thousands of replicas.
+            // A single part fills the buffer, so `BufWriter` writes it without copying.
             let mut together = BufWriter::with_capacity(bytes.min(WRITE_BUFFER_BYTES), &mut writing);
             for part in parts {
                 together.write_all(&part).await?;
@@ -364,7 +365,7 @@ async fn pass_on(kept: &HostedGroup, mut stream: Stream, begin: StreamStart) -> 
             together.flush().await?;
         }
     };
-    // The kernel notices a replica that is gone.
+    // Reading needs no timeout: TCP keepalive detects a replica that is gone.
     let session = kept.acknowledged.new_session();
     let hearing = async {
         let (mut input, mut decoder) = (BytesMut::new(), RequestDecoder::new(LIMITS));

@@ -81,7 +81,7 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
             let receiving = receive(&kept, &target, failures >= ROUNDS_BEFORE_NEW_HISTORY, &followed, clock);
             let Err(why) = tokio::select! {
                 why = receiving => why,
-                // Another primary, or another password.
+                // Reconnect when the group's sources or credentials change.
                 _ = wanted.wait_for(|now| now.sources != group.sources || now.login != group.login) => break,
             };
             if matches!(why, UpstreamError::NoBacklog) && (group.is_joined || group.checked_until.is_some()) {
@@ -138,9 +138,9 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
 /// full resync. Groups of joined pools may have no replica.
 async fn begin_backlog(target: &InstanceTarget) {
     if let Ok(mut link) = Link::connect(target, REPLY_TIMEOUT).await {
-        // With this capability the primary waits for further replicas before it forks, and this one is gone by then.
+        // With `capa eof` the primary waits for more replicas before it forks, and this connection closes first.
         _ = link.call(&[request(["REPLCONF", "capa", "eof"])], REPLY_TIMEOUT).await;
-        // It is refused while a reply is on its way.
+        // Do not pipeline PSYNC: Redis rejects it while a reply is pending.
         _ = link.call(&[request(["PSYNC", "?", "-1"])], RETRY).await;
     }
 }
@@ -220,7 +220,7 @@ pub(super) async fn query_backlog(target: &InstanceTarget) -> Result<(Link, Back
     let mut link = Link::connect(target, REPLY_TIMEOUT).await?;
     let requests = [request(["INFO"]), request(["REPLCONF", "capa", "psync2"])];
     let replies = link.call(&requests, REPLY_TIMEOUT).await?;
-    // A later refusal would come in the middle of the stream.
+    // Fail now if REPLCONF is denied: a later refusal would arrive in the middle of the stream.
     if let Some(Reply::Error(error)) = replies.get(1) {
         let why = format!("its user may not follow it (+psync +replconf): {error}");
         return Err(UpstreamError::Fault(why));
@@ -283,7 +283,7 @@ async fn pass(
             _ = tick.tick() => {
                 silent += ACK_INTERVAL;
                 if silent > IDLE_PROBE_AFTER {
-                    // It may hang, or have no link to its primary.
+                    // Probe a silent instance: it may be hung, or have lost the link to its own primary.
                     query_backlog(target).await?;
                     silent = Duration::ZERO;
                 }
@@ -340,8 +340,8 @@ fn arrived(kept: &HostedGroup, is_primary: bool) -> u64 {
     if !is_primary || kept.acknowledged.is_stopping() {
         return next;
     }
-    // `FAILOVER` takes a replica that has everything, and a keeper cannot take over: so the last byte is never acknowledged. `WAIT`
-    // needs only what comes before its own request for acknowledgements.
+    // Never acknowledge the last byte: `FAILOVER` picks a replica that has everything, and a keeper cannot take over.
+    // `WAIT` still works, because it needs only the bytes before its own GETACK.
     match kept.acknowledged.highest(generation) {
         0 => 0,
         last => (last + 1).min(next - 1),
@@ -398,7 +398,7 @@ pub(super) async fn monitor_primary(kept: &HostedGroup, target: &InstanceTarget,
                 "server"
             }
         };
-        // One that does not reply is noticed by its stream.
+        // Ignore a failed poll: the task that reads the stream detects an unresponsive primary.
         let Ok(Reply::Bulk(info)) = call(&mut link, target, ["INFO", section]).await else {
             continue;
         };
@@ -412,7 +412,7 @@ pub(super) async fn monitor_primary(kept: &HostedGroup, target: &InstanceTarget,
         }
         if primary.awaits_keeper && may_end_failover {
             match call(&mut link, target, ["FAILOVER", "ABORT"]).await {
-                Ok(Reply::Error(error)) if error.starts_with("ERR") => {} // It has ended by itself.
+                Ok(Reply::Error(error)) if error.starts_with("ERR") => {} // The FAILOVER has already ended.
                 Ok(Reply::Error(error)) => {
                     may_end_failover = false;
                     warn!(target: "cfgserver::keeper", group = %kept.name, %error, "cannot abort a FAILOVER that has no replica");

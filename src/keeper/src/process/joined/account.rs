@@ -143,7 +143,7 @@ impl PairStats {
             no_copies: no_copies.map(|why| format!("{server}: {why}: upgrade it, or make its region authoritative")),
             ..JoinedReport::default()
         };
-        // It has no news of the decider before that.
+        // The relay knows nothing of the decider until one of its batches has appeared in the decider's stream.
         if relay.has_echo() {
             self.running = Some((report, decider));
         }

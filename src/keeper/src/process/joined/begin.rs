@@ -86,7 +86,7 @@ pub(super) async fn start_relay(
     pair: &RelayPair,
     gaps: &mut HistoryGaps,
 ) -> Result<StartedRelay, RelayStopReason> {
-    // A claim stops the last relay, and is a write: none is made while this one cannot run.
+    // Claim nothing while this relay cannot run: a claim is a write, and stops the previous relay.
     if let Some(side) = pair.sides.iter().find(|side| side.keepers.is_empty()) {
         return Err(RelayStopReason::Fault(format!(
             "no keeper in {} is reachable",
@@ -121,7 +121,7 @@ pub(super) async fn start_relay(
     };
     let first = look(&mut one, &pair.sides[0], claim).await?;
     let second = look(&mut other, &pair.sides[1], claim).await?;
-    // A second claim shows whether the first one still holds.
+    // Claim the first side again, to detect another relay that has claimed it in the meantime.
     let mut again = look(&mut one, &pair.sides[0], claim).await?;
     if again.found.mark.as_ref().map(|mark| mark.stamp) != first.has_mark.then_some(claim) {
         return Err(RelayStopReason::Replaced);

@@ -65,14 +65,14 @@ type PrimaryPair = [PrimaryConnection; 2];
 impl KeyScanner<'_> {
     pub(super) async fn run(&self) -> Result<Infallible, RelayStopReason> {
         let (clock, mut wanted) = (self.session.keeper.clock, self.session.desired.clone());
-        // Only at its beginning does a relay find that it has to fill.
+        // Check for an initial sync only once: a relay decides that at startup.
         self.until(Relay::is_caught_up).await;
         if lock(&self.shared.relay).filling() != FillMode::No {
             Box::pin(self.fill()).await?;
         }
         let mut rest_ms = FIRST_COMPARE_DELAY_MS;
         loop {
-            // A comparison that a new order has interrupted leaves its suspects behind.
+            // Stop watching the suspect keys of a comparison that a new request has interrupted.
             lock(&self.shared.relay).watch(Vec::new());
             let done = lock(self.session.account).compared_order();
             _ = tokio::time::timeout(
@@ -117,7 +117,7 @@ impl KeyScanner<'_> {
             let mut cursor = Some(arg(FIRST_CURSOR));
             while let Some(from) = cursor {
                 let (words, next) = match primary.scan(&[arg(command), key.clone()], &from, SCANNED_MEMBERS).await {
-                    // The next request for members tells the relay what has become of the decider's key.
+                    // If the decider's key has changed type, the relay finds out from its next request for members.
                     Err(RelayStopReason::Fault(why)) if why.contains("WRONGTYPE") => return Ok(side == 0),
                     page => page?,
                 };
@@ -143,7 +143,8 @@ impl KeyScanner<'_> {
         let connect = async |side| {
             let mut primary =
                 PrimaryConnection::connect(self.session.pair, side, &self.session.keeper.config.tls).await?;
-            // A key that is compared would count as used, and others be evicted in its place. Redis 7.0 refuses this.
+            // Comparing a key must not count as using it, or Redis would evict other keys instead.
+            // Redis 7.0 rejects NO-TOUCH, which is ignored.
             let requests = [request(["CLIENT", "NO-TOUCH", "ON"])];
             let replies = primary.link.call(&requests, BULK_REPLY_TIMEOUT).await;
             replies.map_err(RelayStopReason::of(primary.address))?;
@@ -164,7 +165,7 @@ impl KeyScanner<'_> {
             while let Some(from) = cursor {
                 let (keys, next) = both[side].scan(&[arg("SCAN")], &from, FILL_KEYS).await?;
                 if is_saving {
-                    // The first round has just copied those that the decider has.
+                    // In the follower's pass, skip keys that the decider has: the first pass has just copied them.
                     self.save_differing(&mut both, &keys, side == 1).await?;
                 }
                 self.until(Relay::wants_keys).await;
@@ -266,7 +267,7 @@ impl KeyScanner<'_> {
             let reply = primary.query(request(["INFO"]), BULK_REPLY_TIMEOUT).await?;
             let info =
                 parse_info(reply.as_text().unwrap_or_default().as_bytes()).map_err(|_| primary.unexpected_reply())?;
-            // A promoted replica has not counted the evictions of its former primary.
+            // Check memory too: a promoted replica's `evicted_keys` omits the evictions of its former primary.
             let is_full = info.memory.evicts && info.memory.limit > 0 && info.memory.used > info.memory.limit / 10 * 9;
             *evicts = info.evicted_keys > 0 || is_full;
             if *evicts && !is_hurried && !info.release.has_no_touch() {
@@ -366,7 +367,7 @@ async fn by_digests(
 async fn digests(primary: &mut PrimaryConnection, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
     let first = script_with_limits(DIGEST_SCRIPT);
     let mut all = Vec::new();
-    // The script ends early when it has worked for long.
+    // The script returns early when it has done too much work, so repeat it for the remaining keys.
     while all.len() < keys.len() {
         match primary
             .query([&first, &keys[all.len()..]].concat(), BULK_REPLY_TIMEOUT)

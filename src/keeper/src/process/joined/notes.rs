@@ -169,7 +169,7 @@ async fn note(
     events.change("SUBSCRIBE", SIGNAL_CHANNEL);
     events.ping();
     events_until(&mut events, None, |pushed| *pushed == PubSubEvent::Pong).await?;
-    // Events and the stream both have this message: from there on they show the same expiries.
+    // Publish a marker that appears in both the events and the stream: after it, they show the same expiries.
     let beginning = Bytes::from(format!("b{}", random::hex::<8>()?));
     let is_beginning = |words: &[Bytes]| words.last() == Some(&beginning);
     ask(
@@ -191,7 +191,7 @@ async fn note(
     events.change("UNSUBSCRIBE", SIGNAL_CHANNEL);
     let mark_key = group.peer.as_ref().map(|peer| arg(format_args!("{MARK_PREFIX}{peer}")));
     let mut mark = match &mark_key {
-        // A value of another type is for the relay to report.
+        // Ignore a mark key of the wrong type: the relay reports that.
         Some(key) => match link.call(&[vec![arg("GET"), key.clone()]], REPLY_TIMEOUT).await?.pop() {
             Some(Reply::Bulk(text)) => Some(text),
             _ => None,
@@ -272,7 +272,7 @@ async fn publish(
             event_setting(link)
         );
         arrived?;
-        // An expiry would pass for a client's deletion, or the reverse.
+        // With a different setting, an expiry could be mistaken for a client's deletion, or the reverse.
         ensure!(present? == setting, "{SETTING} has changed");
     }
     let notes = noter.take_notes(now_ms);

@@ -60,7 +60,7 @@ fn append(path: &Path, bytes: &[u8], now: Timestamp) -> io::Result<()> {
     if length + bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other("the daily file is limited to 1 GiB"));
     }
-    // Half a command would hide the next ones.
+    // Truncate after a failed write: a partial command would make all later ones unreadable.
     file.write_all(bytes)
         .or_else(|error| file.set_len(length).and(Err(error)))
 }
@@ -90,7 +90,7 @@ pub(super) fn list(folder: &Path) -> io::Result<SavedFiles> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        // Another relay may have removed an old file meanwhile.
+        // Skip a file without metadata: another relay may have just removed it.
         if let ([group, date, ENDING], Ok(metadata)) = (Vec::from_iter(name.split('.')).as_slice(), entry.metadata()) {
             files.entry((*group).to_owned()).or_default().push(SavedFile {
                 path: entry.path(),

@@ -200,13 +200,14 @@ impl SideConnection {
                 let values: Option<Vec<KeyDump>> = values.iter().map(value).collect();
                 return Ok(Some((number, values.ok_or_else(|| primary.unexpected_reply())?)));
             }
-            // Paired with the moment of the reply: a queue on the way there must not move the deadline.
+            // Pair the primary's clock with the time of the reply, not of the request:
+            // a request that was queued must not shift the deadlines of later batches.
             (Ok(Reply::Integer(shown_ms)), CallPurpose::Batch) => {
                 self.claimed.time = (shown_ms.unsigned_abs() + now.since(sent.at).min(500) / 2, now)
             }
             (Ok(Reply::Integer(_)), CallPurpose::Lookup) => {}
             (Ok(_), _) => return Err(primary.unexpected_reply()),
-            // The batches behind a refused one find another mark.
+            // Keep the first refusal: the batches after it fail only because they find an unexpected mark.
             (Err(_), CallPurpose::Batch) if self.refusal.is_some() => {}
             (Err(RelayStopReason::Fault(why)), CallPurpose::Batch) => self.refusal = Some((why, now)),
             (Err(halt), _) => return Err(halt),
@@ -358,7 +359,7 @@ impl RelayLoop<'_> {
             } else if !is_due || !self.decider.sent.is_empty() || !self.follower.sent.is_empty() {
                 pause_ms = pause_ms.min(STATS_INTERVAL_MS);
             }
-            // A timer that is early does no harm, and setting it for each write would.
+            // Reset the timer only to fire sooner: an early wake-up is harmless, but a reset per write is costly.
             let due = tokio::time::sleep(Duration::from_millis(pause_ms)).deadline();
             if timer.is_elapsed() || due < timer.deadline() {
                 timer.as_mut().reset(due);

@@ -38,7 +38,7 @@ impl CommandSplitter {
             each(command);
         }
         if self.input.is_empty() {
-            // There may be thousands of quiet streams.
+            // Free the empty buffer, because a keeper may have thousands of idle streams.
             self.input = BytesMut::new();
         }
         Ok(())
@@ -77,9 +77,9 @@ impl KeeperStream {
                 side.region
             )));
         }
-        // For each keeper, why it could not answer with any password.
+        // `faults` holds each keeper's first error, or `None` if the keeper replied that it lacks this offset.
         let mut faults = BTreeMap::<Address, Option<String>>::new();
-        // A keeper accepts any AUTH and checks it only at PSYNC, so the link's own fallback never applies.
+        // Try both passwords here: a keeper checks AUTH only at PSYNC, so the link's own fallback never triggers.
         let other = Some(&side.login.other_auth_pass).filter(|other| !other.is_empty());
         let passwords = std::iter::once(&side.login.auth_pass).chain(other);
         let attempts = passwords.flat_map(|password| side.keepers.iter().map(move |keeper| (password, *keeper)));
