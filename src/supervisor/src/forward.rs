@@ -59,7 +59,7 @@ async fn forward(client: Stream, mut primary: Primary) -> io::Result<()> {
     let server = tokio::time::timeout(PRIMARY_WAIT, connect(&mut primary)).await?;
     client.prepare()?;
     server.prepare()?;
-    // A client that has finished sending still gets its replies.
+    // Only half-close when the client has finished sending, so that it still gets its replies.
     let requests = async {
         copy(&client, &server).await?;
         server.shutdown_write()?;

@@ -28,7 +28,7 @@ const NO_SUCCESSOR: &str = "no replica is staying";
 /// Returns when Redis may be stopped, or after half of the grace period, which leaves it time to save.
 pub(crate) async fn prepare_to_stop(config: &RunConfig, clock: Clock) {
     let mut own = Instance::own(config);
-    // Keeps this instance from being promoted, by a primary that is stopping too.
+    // Priority 0 keeps a primary that is also stopping from handing over to this instance.
     if let Err(error) = own.call(&["CONFIG", "SET", "replica-priority", "0"]).await {
         warn!(target: LOG, %error, "cannot set replica-priority to 0");
     }

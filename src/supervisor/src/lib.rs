@@ -100,7 +100,7 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
             () = handover::prepare_to_stop(config, clock) => {}
             () = signals.forward_until_stop(redis.pid) => {}
         }
-        // Already now, because this process may be killed while Redis saves its data.
+        // Restore the priority now rather than on drop: this process may be killed while Redis saves its data.
         priority.restore();
         loop {
             process::terminate(redis.pid);

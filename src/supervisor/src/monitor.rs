@@ -85,7 +85,7 @@ impl Monitor<'_> {
         let ready = match (info, group) {
             (Err(fault), _) => Err(fault),
             (Ok(info), Some(group)) => self.check_membership(group, &info).await,
-            // The nodes have lost their state. That is no reason to stop serving.
+            // The nodes have lost the group. Leave the health unchanged, so that this instance keeps serving.
             (Ok(info), None) if !info.is_primary || self.config.first.is_none() => return,
             (Ok(_), None) => {
                 let created = self.nodes.create_group().await;
@@ -112,7 +112,7 @@ impl Monitor<'_> {
             return Ok(());
         }
         if let Some(replica) = group.replicas.iter().find(|replica| replica.run_id == info.run_id) {
-            // During a failover, every replica is still a way to the primary.
+            // During a failover even an ineligible replica stays ready, because it still forwards to the primary.
             ensure!(
                 replica.unfit.is_empty() || group.is_promoting,
                 "this replica could not be promoted: {}",

@@ -80,7 +80,7 @@ impl<'a> Nodes<'a> {
     async fn dial(&self, place: &HostPort) -> anyhow::Result<NodeClient> {
         let mut nodes = self.config.nodes.clone();
         let mut passwords = self.config.node_password.candidates();
-        // Each round over the addresses tries another password.
+        // Try the next password on each round through the addresses.
         let round = self.attempts / nodes.addresses.len();
         nodes.login.password = passwords.swap_remove(round % passwords.len());
         let node = tokio::time::timeout(QUERY_TIMEOUT, NodeClient::connect_to(&nodes, place)).await;
@@ -91,7 +91,7 @@ impl<'a> Nodes<'a> {
     /// Returns the group from the first node that can tell; `None` if the cluster does not have it.
     pub(crate) async fn group(&mut self) -> anyhow::Result<Option<Group>> {
         let mut faults = Vec::new();
-        // One more attempt than addresses, because the open connection may have been closed.
+        // Allow one extra attempt, because the first may fail on a cached connection that has been closed.
         for _ in 0..=self.config.nodes.addresses.len() {
             match self.ask_one().await {
                 Ok(group) => return Ok(group),
@@ -128,7 +128,7 @@ impl<'a> Nodes<'a> {
             Some(refusal) => bail!("{refusal}"),
             None => Some(Group::read(primary, replicas, status)?),
         };
-        // Only the leader probes replicas closely enough to tell whether they could be promoted.
+        // Prefer the leader: no other node probes replicas closely enough to tell whether they can be promoted.
         let leader = info.get("raft_leader_address").and_then(|address| address.parse().ok());
         self.redirect = leader
             .filter(|leader| info.get("raft_role") != Some("leader") && Some(leader) != self.unreachable.as_ref());
@@ -239,7 +239,7 @@ impl<'a> Nodes<'a> {
     /// Notifies `changed` at every switch of the group. Polling makes up for missed events.
     pub(crate) async fn watch_switches(mut self, changed: &Notify) -> Infallible {
         loop {
-            // Polling reports why nodes cannot be reached.
+            // Ignore the error: polling already reports why the nodes are unreachable.
             _ = self.listen(changed).await;
             sleep_ms(RESUBSCRIBE_MS).await;
         }

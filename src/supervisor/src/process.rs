@@ -54,7 +54,8 @@ impl RedisProcess {
                 {
                     words.extend([format!("--{name}"), value.to_string()]);
                 }
-                // A later `replicaof no one` does not undo the file's: Redis would replicate from localhost.
+                // Pass the file without its `replicaof`:
+                // a later `replicaof no one` does not undo it, but makes Redis replicate from localhost.
                 if let Some(file) = redis.file.filter(|_| redis.get("replicaof").is_some()) {
                     words.remove(file);
                     input.push_str(&redis.file_without_role);
@@ -71,13 +72,13 @@ impl RedisProcess {
             &port,
         ];
         words.extend(own.map(str::to_owned));
-        // Passwords go by standard input, because every user can read a command line.
+        // Pass passwords on standard input, because every user can read a command line.
         input.push_str(&credentials(config));
         words.extend((!input.is_empty()).then(|| "-".to_owned()));
 
         let (program, arguments) = words.split_first().context("no command to run")?;
         let mut command = Command::new(program);
-        // In its own process group, Ctrl-C does not reach Redis before the handover.
+        // Give Redis its own process group, so that Ctrl-C does not stop it before the handover.
         command.args(arguments).stdin(Stdio::piped()).process_group(0);
         let mut child = command.spawn().with_context(|| format!("cannot start {program}"))?;
         let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
@@ -127,7 +128,7 @@ fn credentials(config: &RunConfig) -> String {
 }
 
 pub(crate) fn terminate(pid: Pid) {
-    // It fails only if Redis has exited, which its parent is about to see.
+    // The signal fails only if Redis has already exited, which `run` is about to notice.
     _ = kill_process(pid, Signal::TERM);
 }
 

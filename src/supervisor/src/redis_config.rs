@@ -177,7 +177,7 @@ pub(crate) fn replace_setting(file: &Path, name: &str, value: &str) -> io::Resul
         changed.extend(if is_setting { replacement.as_bytes() } else { line });
     }
     let draft = file.with_extension(format!("tmp-{}", std::process::id()));
-    // The file can have passwords.
+    // Create the draft with mode 0600, because the file can contain passwords.
     let mut out = OpenOptions::new()
         .write(true)
         .create(true)

@@ -100,12 +100,12 @@ impl Startup<'_> {
             Some(StartRole::Primary { min_replicas }) => Role::Primary { min_replicas },
             Some(StartRole::Detached) => Role::Detached,
             Some(StartRole::Replica { primary, run_id }) => {
-                // After a restore of the nodes, the primary may be on record as a replica.
+                // Search the replicas too: after the nodes are restored, the primary may be recorded as one.
                 let mut members = std::iter::once(&group.primary).chain(&group.replicas);
                 let Some(member) = members.find(|member| member.address == primary) else {
                     bail!("the primary has just moved");
                 };
-                // The address may lead to another process from here.
+                // Verify the run id: from this host, the address may lead to a different process.
                 match self.inspect(member).await? {
                     Some(info) if info.run_id == run_id.as_str() => Role::ReplicaOf(primary),
                     _ => Role::Detached,

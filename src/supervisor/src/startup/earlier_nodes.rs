@@ -64,7 +64,7 @@ impl Startup<'_> {
             "the whole group is down: waiting for its primary to start first"
         );
         let is_known = group.replicas.iter().any(|replica| replica.is(me));
-        // The nodes protect only the data of instances that they know.
+        // Do not let an empty primary wipe saved data: the nodes protect only instances that they know.
         let is_safe = |info: InstanceInfo| {
             info.run_id == primary.run_id && (info.has_keys || is_known || self.config.redis.saved_ms().is_none())
         };
@@ -90,7 +90,7 @@ impl Startup<'_> {
             replicas.push(info);
         }
         self.confirm(group).await?;
-        // Until the primary is judged down, the leader ranks replicas by offsets that are seconds old.
+        // Choose the replica here: until the primary is judged down, the leader ranks by offsets that are seconds old.
         let running = group
             .replicas
             .iter()
