@@ -60,7 +60,7 @@ impl<'a> CheckedChange<'a> {
                 rejection => Err(WriteError::Refused(rejection.to_string())),
             },
             WriteReply::Outcome { outcome, revision } => Ok(Some(AppliedChange { outcome, revision })),
-            // Commands have an outcome.
+            // A proposed command always gets an outcome, so any other reply leaves its result unknown.
             WriteReply::Accepted | WriteReply::Told(_) => Err(WriteError::Unknown),
         }
     }

@@ -168,7 +168,7 @@ impl FleetObservations for LeaderObservations<'_> {
     }
 
     fn restarting_proxies(&self, groups: &BTreeSet<GroupId>) -> u64 {
-        // A proxy that follows names is restarted for another port.
+        // A proxy in host-name mode needs a restart only if the new primary has another port.
         let has_other_ports = |id: &&GroupId| {
             let group = self.state.group(**id);
             let mut members = group

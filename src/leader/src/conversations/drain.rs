@@ -54,7 +54,8 @@ pub(super) async fn drain(
                 .any(|known| known.kind == DrainBlockerKind::NoReplica)
         };
         if !has_asked && lacks_copy() {
-            // The last INFO can be older than the end of a copy, and a drain would be refused for a replica that is in sync.
+            // Refresh INFO once: the last one may predate the end of a resync, and the drain would be refused
+            // although the replica is in sync.
             has_asked = true;
             let groups = request.hosts.iter().flat_map(|host| state.groups_on(*host));
             groups.for_each(|group| context.request_info(group));
@@ -89,7 +90,7 @@ async fn named_nodes(context: &dyn LeaderContext, state: &State) -> NamedNodes {
         .filter_map(|host| Some((host.to_owned(), HostName::new(host).ok()?)))
         .collect();
     let resolved = names.into_iter().map(|(name, host)| async move {
-        // One that does not resolve counts as being elsewhere.
+        // A node whose name does not resolve counts as being on none of the drained hosts.
         (name, context.resolve(&host, QUERY_TIMEOUT).await.unwrap_or_default())
     });
     all(resolved).await

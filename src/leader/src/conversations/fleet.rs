@@ -130,7 +130,7 @@ fn make_plan(
         let sighting = seen.get(&address).cloned().unwrap_or_default();
         let new = replies.info.get(&address).and_then(|info| info.as_ref().ok());
         let memory = sighting.last_info.as_deref().or(new).map(|info| info.memory);
-        // An apply rolls out what its plan has shown, also if the instance has missed the second question.
+        // An apply must roll out what its plan showed, so use the last values of an instance that missed this query.
         let known = || match request.apply {
             true => context.redis_settings().last_values(address, context.now()).cloned(),
             false => context.redis_settings().get(address).cloned(),
@@ -201,8 +201,8 @@ async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, req
     if asked.is_empty() {
         return;
     }
-    // A client that waits for something asks for plan after plan, and names no files; those of 0.2.0 name them. A person sees what
-    // instances have now.
+    // A client that waits for work polls the plan, and gets cached values; a person gets current ones. A polling client
+    // names no files, but a 0.2.0 client does, so work in progress counts as polling too.
     let is_open = state.rollout().is_some_and(|rollout| rollout.is_open());
     let is_waiting = request.files.is_empty() || is_open || !state.groups_with_planned_work().is_empty();
     let age_max = match is_waiting {
@@ -210,7 +210,7 @@ async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, req
         false => 0,
     };
     let due = due_for_settings(context, state, &|_| asked.clone(), age_max);
-    // The plan goes by the INFO that arrives meanwhile.
+    // Refresh INFO while the settings are read, so that the plan is based on it too.
     let groups: BTreeSet<GroupId> = due
         .iter()
         .filter_map(|(login, _)| Some(state.group_at(login.address)?.id))
@@ -295,7 +295,7 @@ async fn ask_new_instances(
     state: &State,
     request: &FleetRequest,
 ) -> BTreeMap<Address, Result<InstanceInfo, QueryError>> {
-    // Members of other groups are refused without a question.
+    // Do not query members of other groups: the plan refuses them anyway.
     let is_free = |address| state.group_at(address).is_none_or(|group| group.unproven);
     let asked = new_instances(state, request, is_free)
         .into_iter()

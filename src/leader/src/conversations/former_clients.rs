@@ -32,7 +32,7 @@ pub async fn poll_former_clients(context: &dyn LeaderContext) {
     let revision = state.revision();
     let asked = former.map(|login| async move {
         let (address, requests) = (login.address, vec![request(["CLIENT", "LIST"])]);
-        // One that does not reply serves no client.
+        // A former primary that does not reply counts as having no clients.
         let replies = context
             .links()
             .ask(login, requests, QUERY_TIMEOUT)

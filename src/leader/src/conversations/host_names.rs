@@ -63,7 +63,7 @@ async fn instance_at(
 ) -> Option<((Address, InstanceInfo), DataDir)> {
     let address = Address::new(ip, port).ok()?;
     let login = InstanceConnectInfo::new(address, &group.config);
-    // Not on an order connection: opening one would close that of the member that has the address on record.
+    // Use a query connection: a new order connection would close that of the member recorded at this address.
     let asked = vec![request(["INFO"]), request(["CONFIG", "GET", "dir"])];
     let replies = context.links().ask(login, asked, visits::VISIT_TIMEOUT).await.ok()?;
     let info = visits::read_info(replies.first()).ok()?;

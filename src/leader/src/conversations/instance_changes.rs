@@ -148,7 +148,7 @@ pub(super) async fn inspect_joining_instance(
     login: InstanceConnectInfo,
     primary: Option<&AccessConfig>,
 ) -> Result<JoiningInstanceInfo, QueryError> {
-    // By names that every version knows.
+    // Use the old "slave" names, which every Redis version knows.
     let settings = ["maxmemory", "min-slaves-to-write", "slave-priority", "databases"];
     let settings = settings.map(|name| request(["CONFIG", "GET", name]));
     let requests = std::iter::once(request(["INFO"])).chain(settings).collect();
@@ -164,11 +164,11 @@ pub(super) async fn inspect_joining_instance(
     let info = read_info(replies.first())?;
     let number = |place: usize| replies.get(place).and_then(setting_value)?.parse::<u64>().ok();
     Ok(JoiningInstanceInfo {
-        // INFO has it too, since Redis 4. It may be one that CONFIG does not show to this user.
+        // CONFIG GET may be denied to this user, but INFO also reports maxmemory since Redis 4.
         max_memory: number(1).unwrap_or(info.memory.limit),
         min_replicas: number(2).unwrap_or_default(),
         priority: number(3),
-        // Compatible servers may have no such setting.
+        // Redis-compatible servers may have no `databases` setting.
         databases: number(4)
             .and_then(|number| number.try_into().ok())
             .filter(|number| *number > 0),

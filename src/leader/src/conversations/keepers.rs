@@ -38,7 +38,8 @@ pub async fn watch_keepers(context: &dyn LeaderContext, term: Term) {
         look(context).await;
         let looked_at = context.now();
         context.sleep_until_tick(POLL_INTERVAL).await;
-        // A node that has stood still has heard nobody: that does not make the keepers silent.
+        // After a stall this node has missed the keepers' reports. Wait for new ones before
+        // judging keepers unreachable.
         if Duration::from_millis(context.now().since(looked_at)) > 2 * POLL_INTERVAL {
             context.sleep(REPORT_GRACE_PERIOD).await;
         }
@@ -69,7 +70,7 @@ async fn count(context: &dyn LeaderContext, wanted: &mut MinReplicasCache) {
     let unknown = counting.iter().filter(|(group, _)| !wanted.contains_key(&group.id));
     let asked = unknown.map(|(group, _)| {
         let login = InstanceConnectInfo::new(group.primary, &group.config);
-        // By the name that every version knows.
+        // Use the old "slaves" name, which every Redis version knows.
         let asked = vec![request(["CONFIG", "GET", "min-slaves-to-write"])];
         let replies = context.links().ask(login, asked, QUERY_TIMEOUT);
         let id = group.id;

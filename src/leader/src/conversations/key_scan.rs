@@ -115,7 +115,7 @@ impl ScanTransport<'_> {
                 let login = InstanceConnectInfo::new(group.primary, &group.config);
                 context.links().ask(login, requests, QUERY_TIMEOUT).await
             }
-            // It changes nothing.
+            // A scan only reads, so it needs no lease check.
             Self::On(connection) => connection.send(&requests, &|_| true, QUERY_TIMEOUT).await,
         };
         replies.map_err(|error| error.to_string())
@@ -174,7 +174,7 @@ async fn scan(
 /// Returns a sample of a group's keys, and the highest `min-replicas-to-write` of its instances.
 /// Fails if this node may not scan or delete keys.
 pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64) -> Result<GroupSample, String> {
-    // Deletes nothing: it shows whether this user may.
+    // Unlink a key that does not exist, to test whether this user may delete keys.
     let unlink = request(["UNLINK", "cfgserver:no-such-key"]);
     let mut way = ScanTransport::Apart(context, group);
     if let Some(refused @ Reply::Error(_)) = way.ask(vec![unlink]).await?.first() {

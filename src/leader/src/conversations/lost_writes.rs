@@ -58,7 +58,8 @@ impl PendingResync<'_> {
             return (WritePause::NotPaused, None);
         }
         if self.is_new() || !is_kept {
-            // Nothing is recorded. The pause still keeps clients from writing between the fence's check and the order.
+            // No loss is recorded here, but the pause keeps clients from writing between the
+            // fence's check and the order.
             let may_pause = info.role == Role::Primary && info.release.supports_write_pause();
             let is_held = may_pause && self.hold(connection).await.is_ok();
             return match is_held {
@@ -72,8 +73,8 @@ impl PendingResync<'_> {
         let streamed = seen.and_then(|seen| seen.streamed_by(&info).cloned());
         let has_run_ids = context.state().header().level >= EVIDENCE_LEVEL;
         if info.role == Role::Replica {
-            // A master that it follows has all that it has, and is accounted for when it is demoted. That never happens to a keeper, a
-            // quarantined member or a replica, and an unreachable member may be one by now.
+            // A replica's writes are reported when the primary that it replicates from is demoted. That never happens
+            // to a keeper, a quarantined member or a replica, and an unreachable member may be one of them by now.
             let is_accounted_later = |source| {
                 let seen = context.sightings().sighting(self.group.id, source);
                 let info = seen
@@ -99,8 +100,8 @@ impl PendingResync<'_> {
             primary.as_deref(),
             context.times().wall,
         );
-        // A restarted master that has taken no write has nothing of its own if it was a replica of this history, or has no keys. The
-        // first return of a former primary is reported all the same: its last writes may be gone.
+        // A restarted primary that accepted no write loses nothing if it was a replica of this history, or has no keys.
+        // A former primary's first return is still reported, because its last writes may be gone.
         let is_first_return =
             own.switch.is_some() && self.group.lost.as_ref().is_none_or(|known| known.switch != own.switch);
         let has_only_copies =
@@ -126,7 +127,7 @@ impl PendingResync<'_> {
                 (Ok(loss), saved) if is_exact => (loss, saved),
                 (Ok(loss), saved) => (as_lower_bound(loss), saved),
                 (Err(why), _) => {
-                    // Requests are counted from the start of the process, not from the fork.
+                    // With an AOF the estimate would count requests since the process started, not since the fork.
                     let changed = match info.aof {
                         AofState::Off => self.changed(&why).await,
                         AofState::Created | AofState::InUse => None,
@@ -166,7 +167,7 @@ impl PendingResync<'_> {
         why: &str,
         start: Option<&Fork>,
     ) -> Option<(WriteLoss, Option<NodeLostWritesFile>)> {
-        // With its data it has loaded the end of the history that it goes on from.
+        // A process that loaded its data also knows where that history ended, so its stream can be read from there.
         if let Some(start) = start
             && let (Ok(WriteLoss::Counted(count)), saved) = self.read(start).await
         {
@@ -189,7 +190,7 @@ impl PendingResync<'_> {
             .await
             .ok()?;
         let info = replies.first()?.as_text()?;
-        // The changes since the last save include those that were read from an append-only file.
+        // With an AOF, count requests instead: the changes since the last save include those replayed at startup.
         let (taken, what) = match info_number(info, "aof_enabled")? {
             0 => (info_number(info, "rdb_changes_since_last_save")?, "write"),
             _ => (count_data_requests(replies.get(1)?.as_text()?), "request"),
@@ -217,7 +218,7 @@ impl PendingResync<'_> {
         fence.configure(connection, &pause).await?;
         let kill = ["normal", "pubsub"].map(|kind| request(["CLIENT", "KILL", "TYPE", kind]));
         match fence.configure(connection, &kill).await {
-            // The order closes them as well, if the user may.
+            // A refused CLIENT KILL is no failure: the order closes these clients too, if the user is allowed to.
             Ok(()) | Err(OrderError::Refused(_)) => {}
             Err(error) => return Err(error),
         }
@@ -253,7 +254,7 @@ impl PendingResync<'_> {
         };
         let context = self.fence.context;
         let committed = within(context, COMMIT_TIMEOUT, context.propose(command, None)).await;
-        // With slow disks, the report of the previous attempt is committed by now.
+        // With slow disks each commit may time out, so the previous attempt's report counts if it is committed by now.
         let state = context.state();
         let known = state.group(self.group.id).and_then(|group| group.lost.as_ref());
         let is_known =
@@ -268,7 +269,7 @@ impl PendingResync<'_> {
 /// Lets clients write again. They find a replica, unless the order failed.
 pub(super) async fn unpause_writes(connection: &mut dyn OrderConnection, process: &RunId) {
     if connection.last_info().run_id == *process {
-        // The pause ends by itself.
+        // Ignore a failure: the pause times out anyway.
         let unpause = [request(["CLIENT", "UNPAUSE"])];
         _ = connection.send(&unpause, &|_| true, REQUEST_TIMEOUT).await;
     }

@@ -41,7 +41,7 @@ pub async fn check_no_foreign_sentinels(context: &dyn LeaderContext, name: &Grou
     };
     let hosts = match sentinels_of(context, group).await {
         ObservedSentinels::From(hosts) => hosts,
-        // An instance that does not show its clients decides nothing.
+        // An instance that hides its client list is no evidence of Sentinels, so it does not block the change.
         ObservedSentinels::None | ObservedSentinels::Hidden => return Ok(()),
     };
     let watched = sentinel_conflict_warning(&BTreeMap::from([(name.clone(), hosts)])).unwrap_or_default();

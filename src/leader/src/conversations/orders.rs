@@ -139,7 +139,7 @@ async fn give(
     run_id: &RunId,
     order: Order,
 ) -> Result<Option<InstanceInfo>, OrderFailure> {
-    // A hand-over of leadership also waits for the entry that `may_send_orders` may commit.
+    // Take the guard first: a leadership transfer must also wait for the entry that `may_send_orders` may commit.
     let _under_way = InFlightGuard::new(context);
     let state = context.state();
     let group = state.group(id.group).ok_or(OrderFailure::LeaseLost)?;
@@ -181,12 +181,12 @@ pub(super) async fn send_order(
     order: &Order,
 ) -> Result<Option<InstanceInfo>, OrderError> {
     let (context, run_id) = (fence.context, fence.process);
-    // A hand-over of leadership waits for all of this, until clients can write again.
+    // A leadership transfer must wait for this whole function, so that it does not leave clients paused.
     let _under_way = InFlightGuard::new(context);
-    // The revision on which the order was planned, to look it up in the history.
+    // Log the group's revision, so that the order can be looked up in the history.
     let (name, revision) = (&group.name, group.version);
     info!(target: "cfgserver::control", group = %name, revision, %address, %order, "order");
-    // Role and keys may have changed since the last INFO. A former primary gets its order even if INFO fails.
+    // Refresh INFO, because role and keys may have changed. A former primary is demoted even if INFO fails.
     if matches!(order, Order::ReplicaOf { .. } | Order::Hold)
         && let Err(error) = connection.refresh(READ_TIMEOUT).await
         && order.is_for_replicas()
@@ -244,7 +244,7 @@ fn is_wanted(
     id: ConnectionId,
     (run_id, order): (&RunId, &Order),
 ) -> bool {
-    // The replica was promoted after the order was planned. No other instance has the writes that it accepted since.
+    // Never repoint a replica that was promoted after the order was planned: no other instance has its new writes.
     if order.is_for_replicas() && read.info.role == Role::Primary {
         return false;
     }

@@ -40,7 +40,7 @@ pub(super) async fn switch(
             let mut reasons = refused.join("; ");
             groups.retain(|_, wish| wish.is_none());
             if !groups.is_empty() {
-                // What has not begun to move ends in any case.
+                // Even if the request is refused, cancel the earlier switchover's moves that have not begun.
                 let change = PlannedWorkChange::Wish { groups };
                 if checked.propose(Command::Planned { change }).await?.is_none() {
                     continue;
@@ -120,7 +120,7 @@ pub(super) async fn take_over(
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (groups, to, lost, reason) = (plan.groups, &request.to, &request.lost, &request.reason);
             info!(target: "cfgserver::control", revision, groups, to, lost, reason, "region takeover started");
-            // Their failovers waited for this.
+            // Plan all groups again: their failovers may have been waiting for this takeover.
             state.groups().for_each(|group| context.mark_dirty(group.id));
             return WriteReply::document(&plan);
         }

@@ -39,7 +39,7 @@ struct RolloutLoopState {
 
 /// Runs the loop that applies the desired settings to instances, until this term's leadership ends.
 pub async fn roll_out(context: &dyn LeaderContext, term: Term) {
-    // Another leader may have changed instances since.
+    // Discard the cached settings: another leader may have changed instances since they were read.
     *context.redis_settings() = SettingsCache::default();
     let mut turns = RolloutLoopState::default();
     while context.term() == Some(term) {
@@ -64,7 +64,7 @@ async fn take_turn(context: &dyn LeaderContext, term: Term, turns: &mut RolloutL
         }
         RolloutStep::Ask(age_max) => refresh_settings(context, due(age_max), MAX_CONCURRENT_QUERIES).await,
         RolloutStep::Note(news) => note(context, &mut turns.engine, news).await,
-        // Nothing could be sent, and the same step would follow at once.
+        // Back off while no order may be sent, or the loop would spin on the same step.
         RolloutStep::Change(_) if state.is_observe_only() || !context.holds_lease() => {
             context.sleep(RETRY_BACKOFF).await
         }

@@ -108,7 +108,7 @@ impl InstanceSettingsUpdate<'_> {
             Ok(connection) => connection,
             Err(error) => return Some(self.unreachable(unanswered(&error))),
         };
-        // One that is not on record yet may be a stranger at this address.
+        // A process that is not recorded yet may be an unrelated instance at this address (*Known identity*).
         let process = &connection.last_info().run_id.clone();
         if !group.owns_process(&state, context.sightings(), address, process) {
             return Some(self.unreachable(ObservedSettings::Unreachable(QueryError::other(
@@ -152,7 +152,7 @@ impl InstanceSettingsUpdate<'_> {
             return Some(self.take_back(connection, process, &wanted, &differences, stop).await);
         }
         Some(match left.first() {
-            // Otherwise it would be changed for ever.
+            // Treat a value that did not take effect as refused, or the rollout would set it again forever.
             Some(one) => SettingsUpdateResult::Refused(format!(
                 "it still has {} {} after CONFIG SET",
                 one.setting.name, one.current

@@ -108,7 +108,7 @@ fn outcome(replies: &[Reply], count: usize, way: SettingsSendMode) -> ConfigSetO
     let results = match (way, replies) {
         (SettingsSendMode::OneByOne, results) => results,
         (SettingsSendMode::Transaction, [_, .., Reply::Array(results)]) => results,
-        // Without a transaction they were carried out one by one.
+        // MULTI was refused, so Redis executed the commands one by one.
         (SettingsSendMode::Transaction, [Reply::Error(_), results @ .., _]) => results,
         (SettingsSendMode::Transaction, [_, queued @ .., exec]) => {
             let refused = queued.iter().take(count).find_map(error);

@@ -20,7 +20,7 @@ pub fn report_settings(context: &dyn LeaderContext) -> SettingsReport {
 /// Queries all instances for the settings that match a pattern.
 pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> FleetConfig {
     let state = context.state();
-    // The nodes of a Redis Cluster differ from groups by design, so they count only if the fleet file has settings for them.
+    // Redis Cluster nodes differ from groups by design, so survey them only if the fleet file has settings for them.
     let is_surveyed =
         |group: &RolloutTarget| !matches!(group, RolloutTarget::Shard(cluster, _) if cluster.config.redis.is_empty());
     let places = RolloutTarget::all(&state)

@@ -129,7 +129,7 @@ async fn find_others(
 ) -> Option<(Address, OtherClusterNodes)> {
     let asked = instances.into_iter().map(|login| async move {
         let address = login.address;
-        // An instance that refuses CLIENT LIST shows nothing.
+        // An instance that refuses CLIENT LIST counts as managed by no other cluster.
         let others = context
             .links()
             .others(login, CLIENT_LIST_TIMEOUT)

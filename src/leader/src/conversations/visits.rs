@@ -81,7 +81,7 @@ async fn turn(
     };
     let (group, address) = (visit.group, login.address);
     let stale_reads = stale_reads(context, login.clone()).await;
-    // A node of a Redis Cluster refuses REPLICAOF, but it would pause its clients.
+    // Leave a Redis Cluster node alone: it would refuse REPLICAOF, but only after its clients were paused.
     let is_wanted = |state: &State, info: &InstanceInfo| {
         !info.cluster_enabled && may_order(state, visit, info, context.times().wall)
     };
@@ -98,7 +98,7 @@ async fn turn(
         let words = |words: &Vec<String>| words.iter().map(|word| word.clone().into()).collect();
         let requests: Vec<Request> = admission.requests.iter().map(words).collect();
         fence.configure(connection.as_mut(), &requests).await?;
-        // Before Redis 6 a new password ends the login of a connection.
+        // Reconnect: before Redis 6, setting a password ends the login of the connection.
         drop(connection);
         connection = open(context, login, term, &fence).await?;
         if admission.saves_users {
@@ -109,11 +109,12 @@ async fn turn(
     }
     let stale = visit.order.stale_reads(connection.last_info());
     let stale = stale.map(|value| request(["CONFIG", "SET", StaleReads::SETTING, value]));
-    // What the fleet file wants counts most.
+    // Send the fleet file's settings last, so that they override the restored stale-reads value.
     let settings: Vec<Request> = stale.into_iter().chain(settings).collect();
     if !settings.is_empty() {
         match fence.configure(connection.as_mut(), &settings).await {
-            // It has no CONFIG, or this user may not use it. As a master it would take writes.
+            // CONFIG may be disabled or denied. Send the order anyway: left as a primary, the
+            // instance would accept writes.
             Err(OrderError::Refused(error)) => {
                 tracing::warn!(target: "cfgserver::control", %group, %address, %error, "setting refused, sending the command without it");
             }

@@ -76,7 +76,7 @@ fn applied(draft: &mut FleetPlanDraft<'_>) -> Option<State> {
     let mut after = draft.state.clone();
     let at = after.header().now;
     let change = Box::new(draft.change.clone());
-    // What needs a higher level raises it.
+    // Raise the feature level first, as the leader does for a change that needs a higher one.
     for command in [Command::Raise { level: LEVEL }, Command::ApplyFleet { change }] {
         if let CommandOutcome::Rejected(rejection) = apply(&mut after, &Entry::new(command, at)).outcome {
             if draft.plan.refused.is_empty() {
@@ -141,7 +141,7 @@ fn outvoted(draft: &mut FleetPlanDraft<'_>, after: &State) {
 
 fn differs(row: &SettingSpec, before: &Group, after: &Group) -> bool {
     match row.is_secret {
-        // All secrets look the same.
+        // Secrets are all displayed alike, so compare their values instead of their text.
         true => settings::settings_of_row(&before.config, row) != settings::settings_of_row(&after.config, row),
         false => {
             let accepted = |group: &Group| text(row, &settings::clamp_to_minimums(&group.config));
@@ -161,7 +161,7 @@ fn cause(draft: &FleetPlanDraft<'_>, after: &State, before: &Group, group: &Grou
     let is_own = is_changed && [before, group].iter().any(|group| group.own.has(row.name));
     match after.source(group, row) {
         _ if is_own => SettingSource::Own,
-        // A level that sets it no longer.
+        // No level sets the value any more, so the cause is the level that set it before.
         SettingSource::BuiltIn => draft.state.source(before, row),
         source => source,
     }
@@ -177,7 +177,7 @@ fn replaced_defaults(draft: &FleetPlanDraft<'_>, passed_on: &mut BTreeMap<(Strin
     let shown = |defaults: &SettingOverrides, row: &SettingSpec| {
         let mut all = defaults.settings.iter();
         if row.name == settings::QUORUM.name && !all.any(|setting| settings::belongs_to_row(row, setting)) {
-            // That of a majority, which depends on the number of nodes.
+            // The default quorum is a majority, which depends on the number of nodes, so there is no value to show.
             return String::new();
         }
         let levels = std::iter::once(defaults.settings.as_slice());

@@ -41,7 +41,8 @@ pub fn infer_topology(
     }
     let follows = |(address, info): &(Address, &InstanceInfo), other: &(Address, &InstanceInfo)| {
         let listed = other.1.replicas.iter().any(|line| line.address == *address);
-        // It may follow the primary at another address, or by a keeper that passes nothing on until the group is known.
+        // Match by replication id too: a replica may use another address of the primary, or a keeper that forwards
+        // nothing until the group is known.
         let copies = other.1.role == Role::Primary && has_history_of(info, other.1);
         info.role == Role::Replica && (info.primary == Some(other.0) || listed || copies)
     };

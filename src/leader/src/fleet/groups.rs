@@ -187,7 +187,7 @@ fn strangers(draft: &FleetPlanDraft<'_>, formed: &InitialTopology) -> Vec<String
         if let Some(why) = its.differs_from(wanted, primary) {
             return Some(format!("{address} cannot join: {why}"));
         }
-        // Replicas that are there already have their own ways to log in.
+        // Only a joining instance needs the primary's password: existing replicas already have a working login.
         let is_same = process.is_none() || its.has_password_of(wanted);
         (!is_same).then(|| {
             format!("{address} and {primary} have different passwords: give both the same requirepass and masterauth")
@@ -204,7 +204,8 @@ fn existing(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, group: &Arc
         applied.instances.clone_from(&wanted.instances);
         applied.hosts = wanted.hosts.iter().cloned().collect_map();
     }
-    // A group of an earlier version may have one. A nightly apply must not begin to fail for that.
+    // A group created by an older release may contain a Redis Cluster node. Only warn, so that a nightly
+    // apply does not begin to fail.
     let members = group.members.iter();
     let is_node = |why: &Quarantine| why.kind == QuarantineKind::ClusterNode;
     let mut nodes = members.filter(|(_, member)| member.quarantine.as_ref().is_some_and(is_node));

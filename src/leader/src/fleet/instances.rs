@@ -61,7 +61,7 @@ fn present(state: &State, group: &Group) -> BTreeSet<Address> {
         present.retain(|address| !membership.leaving.contains(address));
         present.extend(membership.joining.keys());
     }
-    // The former primary of a group that became two comes back when all proxies follow.
+    // The former primary of a split group counts too: it rejoins once all proxies have picked up the split.
     let splits = state.splits().filter(|(_, _, split)| split.from == group.name);
     present.extend(splits.filter_map(|(_, _, split)| match split.stage {
         SplitStage::Following { former } => Some(former),
@@ -79,7 +79,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Addres
     let last = last.filter(|last| !last.is_empty());
     let named = |address: &Address| file.contains(address) || last.as_ref().is_some_and(|last| last.contains(address));
     let mut present = present(draft.state, group);
-    // An instance has the address that the file gives it, wherever it counts.
+    // If the file names a member by an alias address, compare by that address instead of the canonical one.
     for (other, its) in &group.other_addresses {
         if named(other) && !file.contains(its) && present.remove(its) {
             present.insert(*other);
@@ -88,7 +88,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Addres
     present.retain(named);
     match compare(last.as_ref(), &present, &file) {
         ValueVerdict::Same => {}
-        // What others did since is taken back: then the group has the instances of the file, and no others.
+        // `--overwrite` reverts changes made outside the file: the group gets exactly the file's instances.
         ValueVerdict::Keep | ValueVerdict::Conflict if draft.request.overwrite => {
             let all = group.members.keys().copied().collect();
             change(draft, group, &file, all);
@@ -188,7 +188,7 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
 /// Adds to the plan the instances that an earlier `apply` changed and that have not finished
 /// joining, syncing or leaving.
 pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Address]) {
-    // The primary itself has nothing to follow.
+    // Skip the primary, which has nothing to sync from.
     let copies = |address: &&Address| {
         let member = group.members.get(address);
         let is_old = || (draft.input.instance)(group, **address).needs_upgrade;

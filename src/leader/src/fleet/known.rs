@@ -38,7 +38,7 @@ impl KnownFleet {
             let hosts = applied.hosts.clone().into_iter().collect();
             Some((group.name.clone(), FleetGroup { instances, hosts, own }))
         });
-        // Only `apply` changes pools and what groups inherit.
+        // Only `apply` changes pools and inherited settings, so their live values are also the last applied ones.
         let applied = file.map(|_| Fleet {
             groups: groups.collect_map(),
             ..present.clone()
@@ -75,7 +75,7 @@ impl KnownFleet {
                 cluster: file.cluster.clone(),
                 zones: match self.applied {
                     Some(_) => present.zones.clone(),
-                    // A cluster knows zones from files only.
+                    // Zones come only from fleet files, so before the first apply the live fleet has none to merge.
                     None => file.zones.clone(),
                 },
                 regions: match self.applied {
@@ -113,7 +113,7 @@ impl KnownFleet {
             let last = applied.and_then(|applied| applied.groups.get(name));
             let group = match (file.groups.get(name), present.groups.get(name)) {
                 (Some(group), Some(known)) => Some(merge_group(&wanted, present, name, group, known, last)),
-                // An edit: a group that was added to the file, or taken out of it.
+                // A group that was added to the file or removed from it is an edit, which the merge keeps.
                 (Some(group), None) => applied.map(|_| group.clone()),
                 (None, Some(_)) if last.is_some() => None,
                 (None, known) => known.cloned(),
@@ -160,7 +160,7 @@ fn merge_group(
             Some(settings) => text(row, &with(&config, settings)),
             None => text(row, &inherited),
         };
-        // Where the value comes from does not matter as long as it is the same.
+        // Keep the file's form if the effective value is the same, whether it is inherited or the group's own.
         let is_same = value == text(row, &config);
         let is_edit = last_rows.as_ref().is_some_and(|last| last.get(row.name) == now);
         let stays = is_same || is_edit || row.is_secret || !may_be_in_file(row);

@@ -13,7 +13,7 @@ pub(super) fn check_age(draft: &mut FleetPlanDraft<'_>) {
     let digests = last.map_or(&[][..], |last| last.digests.as_slice());
     let digest = request.fleet.digest();
     let is_old = digests.contains(&digest) && digests.last() != Some(&digest);
-    // What groups inherit may differ without an effect that is shown.
+    // Inherited settings can change without a line in the plan, and that would revert the fleet too.
     let changes = !draft.plan.changes.is_empty() || !passed_on(draft).is_empty();
     if is_old && !request.is_partial() && request.revision.is_none() && changes {
         let lines = vec![

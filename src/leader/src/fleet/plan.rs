@@ -357,7 +357,7 @@ pub fn plan(state: &State, request: &FleetRequest, around: &FleetPlanInput<'_>) 
     groups::plan(&mut draft, &settings);
     let cancelled = cancelled::leave_alone(&mut draft);
     splits::plan(&mut draft, &settings);
-    // Their servers stay with the groups that have their keys.
+    // Add the cancelled splits back, so that their pool servers stay with the groups that hold their keys.
     draft.splits.extend(cancelled);
     if request.is_about_settings() {
         redis_clusters::plan_redis_settings(&mut draft);
@@ -437,7 +437,7 @@ fn check_names(draft: &mut FleetPlanDraft<'_>) {
 fn plan_file(draft: &mut FleetPlanDraft<'_>) {
     let last = draft.state.header().fleet.as_deref().cloned();
     if draft.request.is_partial() {
-        // Only what it has begun: an operator may cancel that.
+        // Record only the splits that this apply starts, so that a later apply can tell if an operator cancelled them.
         let last = last.filter(|_| !draft.change.splits.is_empty());
         draft.change.file = last.map(|last| AppliedFile {
             splits: cancelled::begun(draft, &last),
@@ -472,7 +472,7 @@ fn plan_file(draft: &mut FleetPlanDraft<'_>) {
     file.digests.push(digest);
     let excess = file.digests.len().saturating_sub(AppliedFile::DIGESTS_MAX);
     file.digests.drain(..excess);
-    // An apply that only sets back what others changed is the last one, too.
+    // Record an unchanged file as the last apply too, if it reverts changes made outside the file.
     if file != last || draft.change != FleetChange::default() {
         file.files.clone_from(&draft.request.files);
         draft.change.file = Some(file);

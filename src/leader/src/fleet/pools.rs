@@ -71,9 +71,9 @@ fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &PoolName, wanted: &PoolCon
 }
 
 fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
-    // Only apply changes pools, so nothing can have changed since the last one.
+    // Only `apply` changes pools, so a pool cannot have drifted and needs no three-way merge.
     let (present, mut config) = (&pool.config, wanted.clone());
-    // Until a server has its own group, it has the one that has its keys.
+    // Until its split is done, a server stays with the group that holds its keys.
     splits::before_splits(draft, &mut config);
     let outrunning = (draft.input.proxies_with_newer_ring)(pool, wanted);
     let parts_with_more = splits::add_servers(draft, pool, wanted);
@@ -84,7 +84,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     if !outrunning.is_empty() && !allowed {
         return refuse_older(draft, pool, &outrunning);
     }
-    // Shown with the groups that they are to have.
+    // Show the differences with the groups that the servers will have after pending splits.
     let mut values = pools::differences(&pool.desired_config(), wanted);
     if values.is_empty() && !outrunning.is_empty() {
         values.push(ValueChange::new(

@@ -43,7 +43,7 @@ pub fn current_fleet(state: &State) -> Fleet {
 
 fn group_of(state: &State, group: &Group) -> FleetGroup {
     let last = state.applied(group.id);
-    // In the order of the last file, so that an exported file differs from it only where the fleet does.
+    // Keep the order of the last applied file, so that an exported file differs from it only where the fleet does.
     let place = |address: &Address| {
         let instances = last.map_or(&[][..], |last| last.instances.as_slice());
         let listed = instances.iter().position(|known| known == address);
@@ -55,7 +55,7 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
     let is_own = |setting: &Setting| group.own.has(settings::row(setting).name);
     let has_quorum = state.inherited_source(group, &settings::QUORUM) != SettingSource::BuiltIn;
     let mut settings = match group.own.names {
-        // It inherits nothing, but the file has to say so only where that makes a difference.
+        // This group inherits nothing, so export only the values that differ from what it would inherit.
         None => {
             let inherited = settings::all(&state.inherited(group));
             let mut settings = settings::all(&config);
@@ -69,7 +69,7 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
         .any(|setting| settings::belongs_to_row(&settings::QUORUM, setting))
         && !has_quorum
     {
-        // A new group would get a majority.
+        // Export the quorum explicitly: a group created from this file would otherwise get a majority quorum.
         settings.insert(0, Setting::Quorum(config.quorum));
     }
     let own = without_secrets(SettingOverrides {

@@ -22,7 +22,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     let fleet = &request.fleet;
     let servers = fleet.pools.values().flat_map(|pool| &pool.servers);
     let listed: BTreeSet<&GroupName> = servers.map(|server| &server.group).chain(fleet.groups.keys()).collect();
-    // What apply did not make is not for apply to remove.
+    // Prune only groups that an `apply` has recorded, never those that were only created by commands.
     let unlisted = |group: &&Arc<Group>| state.applied(group.id).is_some() && !listed.contains(&group.name);
     let groups: Vec<_> = state.groups_by_name().filter(unlisted).collect();
     let pools: Vec<_> = state

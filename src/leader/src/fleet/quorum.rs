@@ -33,7 +33,7 @@ pub(super) fn restore_majority(draft: &mut FleetPlanDraft<'_>, after: &State) ->
             settings: Vec::new(),
             redis: None,
         });
-        // Inherited again at once, so that it gets a later default.
+        // Mark the quorum as inherited again, so that a default that is set later still applies to the group.
         let inherited = Setting::Inherit(QUORUM.name.into());
         change.settings.extend([Setting::Quorum(quorum), inherited]);
         is_any = true;

@@ -213,7 +213,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
             .map(|(name, (value, _))| ((*name).to_owned(), (*value).to_owned()))
             .collect_map();
         let Some(before) = draft.state.group(group.id) else {
-            // What its instances do not do now is not known.
+            // A new group's current disruptions are unknown, so warn of all that its desired settings would cause.
             let value = |name: &str| values.get(redis_settings::find(name)?.name).cloned();
             let info = info_of_new_group(group.members.len().saturating_sub(1));
             minded.note_stops(&group.name, disruptions(&value, info.as_bytes()));
@@ -244,7 +244,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
                 continue;
             };
             let mut differences = seen.differences(&values);
-            // What was never wanted counts as set if it looks so.
+            // CONFIG GET shows some values ambiguously. A newly desired one counts as set if it is displayed the same.
             let is_new = |one: &SettingMismatch| match before.get(one.setting.name) {
                 Some(before) => *before != one.desired,
                 None => one.setting.kind.display_value(&one.current) != one.setting.kind.display_value(&one.desired),
@@ -277,7 +277,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
     }
     minded.tell(draft, after);
     draft.plan.rollout = has_work;
-    // One that is under way does the same, and its first group is not to wait again.
+    // Keep an open rollout that covers the same work: a new one would make the canary group soak again.
     let open = draft.state.rollout().filter(|rollout| rollout.is_open());
     let goes_on = !is_changed && open.is_some_and(|open| open.wanted.only.is_empty() || open.wanted.only == only);
     draft.change.rollout = (has_work && !goes_on).then_some(RolloutOptions {
@@ -343,7 +343,7 @@ fn describe_cluster(
             note: count_with_verb(row.from.values().sum(), "instance", ["changes", "change"]),
         })
     });
-    // A value stands once, and with its instances if it has any.
+    // List each setting once: drop it from the Redis Cluster's line if it gets a line with an instance count.
     draft.plan.changes.retain_mut(|line| match line {
         FleetPlanLine::ChangeRedisCluster { name, values } if *name == cluster.name && !values.is_empty() => {
             values.retain(|value| {
@@ -495,7 +495,7 @@ impl RolloutWarnings {
             let names = abbreviate_names(groups.iter().map(ToString::to_string));
             format!("{number} {}: {names}.", stop.description())
         });
-        // What clients notice stands first.
+        // Put the warnings that affect clients first.
         mind.splice(0..0, stops);
         let use_much = |number| {
             format!(

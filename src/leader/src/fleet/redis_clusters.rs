@@ -97,7 +97,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
             (Some(known), Some(seen)) => existing(draft, known, wanted, seen),
             (_, None) => {}
         }
-        // A change that was cancelled or given up does not begin again with the next `apply`.
+        // The next `apply` does not restart a cancelled or aborted change, so report the difference as kept.
         if let Some(known) = known.filter(|_| !draft.request.overwrite) {
             let (before, mut present) = (known.config.shape, known.current_config());
             if before.shards != shape.shards {
@@ -342,7 +342,7 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
 fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisClusterConfig, seen: &SeedDiscovery) {
     let (name, found) = (&known.name, &seen.cluster.nodes);
     let is_another = !found.is_empty() && !found.keys().any(|id| known.nodes.contains_key(id));
-    // Most nodes may have been replaced since a backup, or while cfgserver did not run.
+    // The record may be outdated: most nodes can have been replaced since a backup, or while cfgserver was down.
     let is_outdated = !found.is_empty() && !known.is_known_by(|id| found.contains_key(id));
     if is_outdated && (draft.request.overwrite || known.is_unconfirmed()) && known.work.slots.is_none()
         || is_another && draft.request.overwrite
@@ -483,7 +483,7 @@ fn mind_spares(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) {
             .mind
             .extend(fault.map(|why| format!("{spare} cannot be used as a spare of {name}: it {why}.")));
     }
-    // The plan for new shards and replicas has these warnings for the spares that it takes.
+    // Avoid duplicates: a plan that adds shards or replicas already has these warnings for the spares that it uses.
     if seen
         .reshaping
         .iter()

@@ -189,7 +189,7 @@ pub(super) fn plan_group(
         let was_in_file = last.is_some_and(|last| last.is_some());
         let is_secret = row.is_secret && text(row, &config) != text(row, &GroupConfig::default());
         if wanted.is_none() && is_secret && !was_in_file {
-            // An exported file has no passwords.
+            // Exported files omit passwords, so a missing one must not reset the group's password.
             continue;
         }
         let in_file = match wanted {
@@ -199,7 +199,7 @@ pub(super) fn plan_group(
         let is_same = in_file == text(row, &config) && !row.is_secret;
         match compare(last.as_ref(), &own, &wanted) {
             ValueVerdict::Same => {}
-            // The value is as in the file already: only where it comes from may differ.
+            // The value already matches the file, and only its source may differ: that is neither drift nor a conflict.
             ValueVerdict::Keep | ValueVerdict::Conflict if is_same => {}
             ValueVerdict::Keep if !draft.request.overwrite => {
                 draft.keep(&group.name, ValueChange::new(row.name, in_file, text(row, &config)));
@@ -218,7 +218,7 @@ pub(super) fn plan_group(
             }
             ValueVerdict::Apply | ValueVerdict::Keep | ValueVerdict::Conflict => match wanted {
                 Some(settings) => {
-                    // Names that the group inherits are not to become its own.
+                    // Undo the renames that the file does not list, or inherited ones would become the group's own.
                     change.settings.extend(forgotten(row, present.get(row.name), settings));
                     change.settings.extend(settings.iter().cloned());
                 }
@@ -298,7 +298,7 @@ pub(super) fn with(config: &GroupConfig, wanted: &[Setting]) -> GroupConfig {
 pub(super) fn rows(settings: &[Setting]) -> SettingsByRow {
     let mut all = in_config(&with(&GroupConfig::default(), settings));
     all.retain(|name, _| settings.iter().any(|setting| settings::row(setting).name == *name));
-    // Nothing is renamed, and that is said.
+    // Keep the row of a setting that leaves no value: "rename nothing" differs from not setting the row.
     for setting in settings {
         all.entry(settings::row(setting).name).or_default();
     }

@@ -78,7 +78,7 @@ pub fn desired_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupNa
             }));
         }
     }
-    // One whose own group is on its way cannot be split as well.
+    // A group that a pending split has yet to create cannot be split itself.
     splits.retain(|_, split| state.group_named(split.from.as_str()).is_some());
     splits
 }
@@ -162,7 +162,7 @@ pub(super) fn before_splits(draft: &FleetPlanDraft<'_>, config: &mut PoolConfig)
 pub(super) fn add_servers(draft: &mut FleetPlanDraft<'_>, pool: &Pool, wanted: &PoolConfig) -> bool {
     let mut has_more = false;
     for (name, split) in pool.splits.iter().filter(|(_, split)| split.is_pending()) {
-        // One that parts with another group has its writes soon.
+        // Skip a server that is in another split: that split's new group is about to receive its writes.
         let parts_with_other = |server: &PoolServer| {
             let mut splits = pool.splits.iter();
             splits.any(|(other, split)| other != name && split.servers.contains(&server.name))
@@ -243,7 +243,7 @@ fn plan_group(
             .map(|group| group.instances.clone())
     };
     let parting: BTreeSet<Address> = parts.iter().filter_map(|(name, _)| instances(name)).flatten().collect();
-    // Some may copy the group already.
+    // Instances that already replicate from the group do not have to join it.
     let joining: BTreeSet<Address> = parting
         .iter()
         .filter(|address| !group.has_address(**address))
@@ -322,7 +322,7 @@ fn ways_out(draft: &FleetPlanDraft<'_>, pool: &PoolName, with_keys: &[Address]) 
     if with_keys.is_empty() {
         return Vec::new();
     }
-    // Then the keys may be the only ones of a group that the backup does not know.
+    // After a restore, these keys may be the only copy of a group that the backup does not know.
     let is_restored = draft.state.header().forgotten.is_some();
     let known = format!(
         "if these instances already had a group, and the cluster was restored from an older backup: {}",
@@ -416,7 +416,7 @@ fn against(
     match draft.input.samples.get(name) {
         Some(Ok(sample)) => {
             faults.extend(foreign(draft, split, name, &sample.keys));
-            // The old primary is out of service, and another one of them is the primary.
+            // Two of the remaining instances are not replicas: the detached old primary, and the new primary.
             let replicas = staying.len().saturating_sub(2) as u64;
             if sample.min_replicas > replicas {
                 let needed = sample.min_replicas;
@@ -459,7 +459,7 @@ fn foreign(draft: &FleetPlanDraft<'_>, split: &DesiredSplit, group: &GroupName, 
         KeyOwner::Either(one, other) => one != group && other != group,
         KeyOwner::Anywhere => false,
     };
-    // Pools that were joined keep the relay's keys.
+    // The relay's own keys remain in pools that were once joined, and are not misplaced data.
     let found = keys
         .iter()
         .filter(|key| !is_relay_key(key))

@@ -187,7 +187,7 @@ impl<R> LeaderEngine<R> {
             return None;
         };
         if self.proposing.contains_key(&id) || self.awaited.contains_key(&id) {
-            // Planned again when that is done.
+            // The group is planned again once its pending proposal has been applied or has failed.
             return None;
         }
         if let Some(held) = self.held_until.remove(&id).filter(|held| now < *held) {
@@ -419,7 +419,7 @@ impl<R> LeaderEngine<R> {
             reply: Some(reply),
         }) = proposal.request
         else {
-            // Planned work looks again by itself.
+            // No client awaits a reply, and planned work retries on its next poll.
             return;
         };
         let only_recorded = matches!(proposal.command, Command::Learn { .. }) && pause_ms.is_none();

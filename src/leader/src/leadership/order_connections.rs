@@ -151,7 +151,7 @@ impl OrderConnections {
         let place = (id.group, id.address);
         let (usable, answered) = (news.keeps_connection(), matches!(news, ConnectionEvent::Answered(_)));
         let Some(slot) = self.slots.get_mut(&place).filter(|slot| slot.serial == id.serial) else {
-            // Replaced or closed meanwhile: only the fate of an order still matters.
+            // The connection was replaced or closed meanwhile, so only the result of an order still matters.
             self.replaced.remove(&id.serial);
             if usable {
                 actions.push(LeaderAction::Close(id));
@@ -226,7 +226,7 @@ impl OrderConnections {
         let closing = without_orders.filter(|(address, slot)| which(*address, slot));
         let closing: Vec<Address> = closing.map(|(address, _)| address).collect();
         for address in &closing {
-            // What is being read or opened is closed when that is done.
+            // A busy connection is closed later, when its open or read completes.
             if let Some(slot) = self.slots.remove(&(group, *address)).filter(|slot| !slot.busy) {
                 actions.push(LeaderAction::Close(ConnectionId {
                     group,

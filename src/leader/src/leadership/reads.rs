@@ -76,7 +76,7 @@ impl ReadReplicaTracker {
                 ) {
                     (Some(false), _) | (_, ReadEligibility::Unusable(_)) => ReadRole::Out,
                     (Some(true), _) => ReadRole::In,
-                    // The first look waits until all can be judged.
+                    // Commit no first list until every replica's eligibility is known.
                     (None, ReadEligibility::Unknown) if committed.is_none() => continue 'groups,
                     (None, ReadEligibility::Eligible) if sheds => ReadRole::Last,
                     (None, ReadEligibility::Eligible) if serves || committed.is_none() => ReadRole::In,
@@ -107,7 +107,7 @@ impl ReadReplicaTracker {
                     ReadRole::Out => {}
                 }
             }
-            // An eligible replica does not wait for its turn while another one sheds its reads.
+            // When a replica sheds its reads, an eligible one takes over without waiting for its return delay.
             let has_successor = last.is_some() && matches!(spares.first(), Some((FallbackRank::Fit, ..)));
             if serving.is_empty() && !has_successor {
                 serving.extend(last);

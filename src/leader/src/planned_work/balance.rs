@@ -203,7 +203,7 @@ fn candidates(look: GroupView<'_>, foreign: Option<Address>) -> Result<Vec<Addre
     let mut fit = look.successors().eligible;
     let home = state.region(group.primary);
     fit.retain(|address| may_lead(state, group, *address) && state.region(*address) == home);
-    // The present primary stays where it is, and has to follow.
+    // The current primary stays in the group, so it must be able to replicate from its successor's release.
     let too_new = fit.iter().find_map(|address| look.left_behind(*address));
     fit.retain(|address| look.left_behind(*address).is_none());
     match too_new {

@@ -238,7 +238,7 @@ impl DrainCheck<'_> {
         self.plan.instances += here.len() as u64;
         self.plan.primaries += u64::from(here.contains(&primary));
         self.plan.one_copy += u64::from(copies.len() == 1);
-        // It is the primary while the host is away.
+        // `next` is the group's primary while the host is away.
         let next = if moves {
             successors.best_of(stays)
         } else {
@@ -290,7 +290,7 @@ impl DrainCheck<'_> {
                 self.note(DrainBlockerKind::UntrackedServer, proxy, why);
             }
         }
-        // One of the copies is the primary.
+        // The remaining copies include the primary, so a single copy means that no replica is left.
         if self.copies.get(&group.id).is_some_and(|copies| copies.len() == 1) {
             let mut readers = group.replicas().flat_map(|(replica, _)| seen.readers(*replica));
             if let Some((proxy, _)) = readers.find(|(proxy, has_fallback)| !has_fallback && is_awaited(proxy)) {
@@ -333,7 +333,7 @@ impl DrainCheck<'_> {
         let Some(good) = info_field(&info, "min_slaves_good_slaves").filter(|_| !group.manages_minimum()) else {
             return;
         };
-        // It accepts writes with as many replicas as it has now.
+        // A primary that stays and keeps at least its current number of good replicas still accepts writes.
         let is_kept = next == group.primary && good.parse::<u64>().is_ok_and(|good| good < copies);
         if !is_kept {
             let why = format!("cannot read min-replicas-to-write of {next}");
@@ -349,7 +349,7 @@ impl DrainCheck<'_> {
         copies: u64,
         seen: &BTreeMap<Address, Sighting>,
     ) -> Option<DurationMs> {
-        // Without any replica the backlog is freed after this time.
+        // Redis frees the backlog after `repl-backlog-ttl` if no replica is left.
         let freed_ms = match settings.backlog_ttl_s {
             0 => None,
             seconds => (copies == 1).then_some(seconds.saturating_mul(1_000)),

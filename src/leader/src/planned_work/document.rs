@@ -115,7 +115,7 @@ impl DrainPhase {
     pub fn of(state: &State, host: IpAddr, drain: &Drain) -> Self {
         match drain.stage {
             DrainStage::Moving => Self::Moving,
-            // A failover has used the host: it is not ready any more.
+            // A failover has moved a primary back onto the host, so the host is no longer ready.
             DrainStage::Ready { .. } if state.has_primaries_on(host) => Self::Moving,
             DrainStage::Ready { .. } => Self::Ready,
             DrainStage::Returning => Self::Returning,
@@ -219,7 +219,7 @@ impl PlannedStatus {
             (row.waits, row.waits_ms) = (known.waits, known.waits_ms);
         }
         for row in &mut status.splits {
-            // On record, one that only waits for proxies still deletes keys.
+            // The state has no `Unsure` phase: a split that only waits for proxies is still recorded as cleaning.
             let phase = |known: &SplitRow| match known.phase {
                 SplitPhase::Unsure => SplitPhase::Cleaning,
                 phase => phase,

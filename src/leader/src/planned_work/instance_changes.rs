@@ -145,7 +145,7 @@ pub(super) fn join_progress(group: &Group, joining: &JoiningInstance, info: &Ins
     if info.run_id != joining.run_id {
         return match followed {
             None if info.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
-            // It was stopped as a replica of nothing, and came back as one with what it had.
+            // The instance was detached and restarted that way, so its keys are still those that it synced.
             None if joining.copies && info.is_detached() => JoinProgress::Restarted(info.run_id.clone()),
             None if info.keys > 0 => {
                 JoinProgress::Ineligible(format!("is not the process that was checked, and {}", holds()))
@@ -162,7 +162,7 @@ pub(super) fn join_progress(group: &Group, joining: &JoiningInstance, info: &Ins
         Some(_) => JoinProgress::SyncedFromReplica,
         None if info.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
         None if info.keys == 0 || may_discard => JoinProgress::Ready,
-        // It was stopped in the middle of a copy, and nothing else has been done with it since.
+        // The instance was detached during its resync and is still detached, so its keys came from the group.
         None if joining.copies && info.is_detached() => JoinProgress::Ready,
         None => JoinProgress::Ineligible(holds()),
     }
@@ -195,7 +195,8 @@ pub(super) fn must_detach(
     };
     let same_process = joining.run_id == info.run_id;
     if is_former && !same_process && info.role == Role::Primary {
-        // No proxy uses it any more. Later the address may have a new owner, whose data is its own.
+        // No proxy uses this address any more. A process that starts much later may be a new owner's, so it is detached
+        // only if it shares the group's history.
         let is_soon = began(state, info) <= membership.since.0 + RESTARTED_MS;
         return (is_soon || group.shares_history_with(info)) && is_restarted(state, group, membership.since, info);
     }

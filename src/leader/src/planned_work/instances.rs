@@ -119,7 +119,7 @@ impl<'a> GroupView<'a> {
                 None => successors.eligible.push(address),
             }
         }
-        // Offsets change all the time, and the choice must hold while reads move off the chosen replica.
+        // Rank the already chosen replica first: offsets keep changing, and the choice must hold while it sheds reads.
         let is_chosen = |address: &Address| {
             let reads = self.group.members.get(address).and_then(|member| member.reads.as_ref());
             reads.is_some_and(|reads| reads.is_active(self.times.wall) && *reads.reason == *BEFORE_PROMOTION)
@@ -268,7 +268,7 @@ fn fault(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) ->
     if info.loading {
         Some("loading its data")
     } else if address == group.primary {
-        // It may have lost its data: until that is decided, every other instance may have the last copy.
+        // A restarted primary may have lost its data. Until that is decided, any replica may hold the last copy.
         let recorded = group.primary_member().and_then(|member| member.run_id.as_ref());
         (recorded != Some(&info.run_id)).then_some("was restarted")
     } else if info.role != Role::Replica || !follows_group(group, info) {

@@ -57,10 +57,10 @@ impl PlacementGoal {
         let found = match self {
             Self::Leave => {
                 let best = successors.best_of(|address| stays(address) && is_free(address));
-                // The group may move to another region.
+                // If all remaining replicas are in other regions, the group is moving there.
                 best.or_else(|| look.remote_successor(|address| stays(address) && is_free(address)))
             }
-            // A drained host is emptied even if only an instance that leaves can take over.
+            // A drain takes priority: it promotes even a leaving instance if no other one can take over.
             Self::Drain => {
                 let best = successors.best_of(|address| stays(address) && is_free(address));
                 best.or_else(|| successors.best_of(is_free))

@@ -196,7 +196,7 @@ impl ClusterRow {
                 .map(|_| "a takeover is in progress".to_owned()),
         );
         work.extend(cluster.work.slots.iter().map(|slots| {
-            // In steps of ten percent: a terminal prints each change of this line.
+            // Round down to ten percent, because a terminal prints this line again whenever it changes.
             let (moved, all) = (
                 slots.moved.count(),
                 slots.moved.count() + slots.remaining_slots().count(),
@@ -209,7 +209,7 @@ impl ClusterRow {
                 (None, _) => format!("the {} is in progress", slots.goal),
             }
         }));
-        // The last step of a replacement is not on record: it is left while a node lists the old one.
+        // The last step of a replacement is not recorded: it is pending while any node still lists the replaced one.
         let mut views = picture.into_iter().flat_map(RedisClusterSnapshot::reachable_nodes);
         let is_listed = views.any(|(_, answers)| answers.view.others.keys().any(|id| cluster.work.is_retired(id)));
         work.extend(is_listed.then(|| "waiting for the nodes to forget a replaced node".to_owned()));

@@ -207,7 +207,7 @@ impl PlannedWorkReconciler {
             unsure: Vec::new(),
             groups: self.outsiders.rows.clone(),
             copies_left_ms: self.outsiders.copies_left_ms,
-            // The leader does this after each event, and thousands of instances may have left.
+            // Left empty: the leader builds this after every event, and thousands of instances may have left.
             unused: Vec::new(),
         }
     }
@@ -222,7 +222,7 @@ impl PlannedWorkReconciler {
         times: ClockReading,
         now: Instant,
     ) -> Vec<PlannedStep> {
-        // A new leader that stalls has not heard the other nodes meanwhile.
+        // A new leader that stalled has missed the other nodes' proxy reports, so restart the wait for them.
         let was_new = self.poll_at > self.since && !self.knows_proxies(self.poll_at);
         if was_new && now.since(self.poll_at) >= PROXIES_KNOWN_MS {
             self.since = now;
@@ -330,7 +330,7 @@ impl PlannedWorkReconciler {
 
     fn move_away(&self, fleet: &mut ReconcilePass<'_>, group: &Group, drain: &Drain, reasons: &mut GroupedReasons) {
         if let Some(why) = self.move_blocker(fleet, group) {
-            // Its own move is no reason to wait.
+            // Do not report the group's own switchover as a reason for waiting.
             if !is_switching_over(group) {
                 reasons.add(&group.name, why);
             }
@@ -376,7 +376,7 @@ impl PlannedWorkReconciler {
                 if is_new && fault.is_some() {
                     self.refresh(fleet, group.id);
                 }
-                // One that is off already is no obstacle.
+                // An instance that is already down does not block the drain.
                 let fault = drain_blocker(group, &seen, *address).filter(|_| !is_down);
                 let is_unknown = !is_down && run_id != member.run_id.as_ref();
                 let fault = fault.or(is_unknown.then_some("restarted, not checked yet".into()));
@@ -415,7 +415,7 @@ impl PlannedWorkReconciler {
     }
 
     pub(super) fn refresh(&mut self, fleet: &mut ReconcilePass<'_>, group: GroupId) {
-        // Each look asks for it: that must not put off the next time.
+        // Keep the time of an existing entry: every poll calls this, and would postpone the next refresh forever.
         if let Entry::Vacant(entry) = self.refreshed.entry(group) {
             entry.insert(fleet.now);
             fleet.steps.push(PlannedStep::Refresh(group));

@@ -132,7 +132,7 @@ impl RolloutEngine {
         if let Some(fault) = &self.fault {
             return self.note(fault.clone());
         }
-        // It is news only of those that could not.
+        // A successful CONFIG REWRITE needs a log entry only for instances that are recorded as unsaved.
         self.saved.retain(|address| rollout.unsaved.contains(address));
         if !self.unsaved.is_empty() || !self.saved.is_empty() {
             return self.note(rollout.stage.clone());
@@ -222,7 +222,7 @@ impl RolloutEngine {
                 GroupRolloutStatus::Ready => {
                     let health = |address: &Address| health(look, group, *address, Instant::default());
                     let members = group.instances();
-                    // Spares have no clients, and so show little.
+                    // Spares make a poor canary: they have no clients, so a harmful value would hardly show.
                     let is_well = group.primary().is_some()
                         && members
                             .iter()
@@ -280,7 +280,7 @@ impl RolloutEngine {
 
     fn change_rest(&mut self, look: &RolloutView<'_>, rollout: &Rollout) -> RolloutStep {
         if !self.watched.is_empty() {
-            // A value that harms instances must not reach the next groups before that is seen.
+            // Wait until the changed instances are seen healthy, so that a harmful value does not reach more groups.
             let groups = self.watched.values().filter_map(|watched| watched.group.group_id());
             return RolloutStep::Wait(LOOK_AGAIN_MS, groups.collect());
         }
@@ -304,7 +304,7 @@ impl RolloutEngine {
             return self.change(look, ready);
         }
         if after.is_some() {
-            // Groups before this one may have become ready meanwhile.
+            // Start another pass: groups earlier in the order may have become ready meanwhile.
             return RolloutStep::Wait(0, BTreeSet::new());
         }
         if later {
@@ -333,7 +333,7 @@ impl RolloutEngine {
         let wanted = group.desired(look.desired);
         let has_work = |address: &Address| {
             let seen = look.observed.get(*address);
-            // Once with each roll-out: those that could not save their settings, and those that may lack a part of a value.
+            // Try an instance once per rollout if it could not save its settings, or may lack part of a value.
             let is_unsure = || seen.is_some_and(|seen| !seen.unsure(&wanted, &rollout.wanted.unsure).is_empty());
             let has_once = || rollout.unsaved.contains(address) || is_unsure();
             seen.is_some_and(|seen| !seen.differences(&wanted).is_empty())
@@ -362,7 +362,7 @@ impl RolloutEngine {
                 return false;
             };
             if group.is_failing_over() {
-                // The change may be its cause: that shows when it is over.
+                // The change may have caused the failover, so keep watching the instance until that is over.
                 return true;
             }
             let is_down = || {
@@ -372,7 +372,7 @@ impl RolloutEngine {
             };
             match health(look, group, *address, watched.since.plus(SETTLE_MS)) {
                 RolloutHealth::Healthy => return false,
-                // Replicas connect to a new primary.
+                // After a change of primary the replicas reconnect, which is no fault of the new settings.
                 _ if group.primary() != watched.group.primary() && !is_down() => return false,
                 RolloutHealth::Unknown => {}
                 RolloutHealth::Unhealthy(reason) => {
@@ -394,7 +394,7 @@ pub fn may_change(
     (now, wall): (Instant, Timestamp),
 ) -> bool {
     let is_open = |rollout: &Arc<Rollout>| rollout.is_open() && rollout.begun == begun;
-    // The instance may have left its group, or be quarantined, since the step was planned.
+    // The instance may have left its group or been quarantined since the step was planned.
     let is_same = |group: &RolloutTarget| group.primary() == planned.primary() && group.instances().contains(&address);
     let group = planned.in_state(state).filter(is_same);
     let permit = group.map(|group| group.permit(state, sightings, (now, wall)));

@@ -66,7 +66,7 @@ impl ConfigSurvey {
     /// Adds one instance's settings.
     pub fn add(&mut self, place: &SurveyedInstance, settings: Vec<(String, String)>) {
         self.instances += 1;
-        // Redis replies with each name that a setting has.
+        // Redis reports a setting under each of its aliases, so merge them to count it once.
         let own: BTreeMap<String, String> = settings.into_iter().filter_map(readable).collect_map();
         for (name, value) in own {
             let values = self.settings.entry(name).or_default();
@@ -93,7 +93,7 @@ impl ConfigSurvey {
         let row = |(name, values): (String, BTreeMap<String, ValueRow>)| {
             let value = |(value, mut row): (String, ValueRow)| {
                 row.value = shown(&name, &value);
-                // Instances answer in any order.
+                // Sort for a stable report: instances reply in any order.
                 row.places
                     .order_by(|one, other| (&one.group, one.address).cmp(&(&other.group, other.address)));
                 row

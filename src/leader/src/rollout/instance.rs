@@ -76,7 +76,7 @@ impl ObservedSettings {
             })
         };
         let mut differences: Vec<SettingMismatch> = wanted.iter().filter_map(difference).collect();
-        // A lower maxmemory deletes keys at once, by the policy of that moment: the new policy must hold before.
+        // Set maxmemory last: lowering it evicts keys at once, so the new eviction policy must already be in effect.
         differences.order_by_key(|one| one.setting.name == "maxmemory");
         differences
     }

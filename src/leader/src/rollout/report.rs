@@ -69,7 +69,7 @@ impl SettingsReport {
         };
         let mut settings: BTreeMap<&str, CountWithExamples> = BTreeMap::new();
         let mut left_alone: BTreeMap<String, CountWithExamples> = BTreeMap::new();
-        // They are listed once.
+        // Move the unsaved instances out of the rollout record, so that the report lists them only once.
         let were_unsaved = report
             .rollout
             .as_mut()

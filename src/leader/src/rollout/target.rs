@@ -218,7 +218,7 @@ impl RolloutTarget {
         let info = report.map(|its| {
             let mut info = its.instance_info.clone();
             if is_joining && info.role == Role::Replica {
-                // Its first full resync says nothing about its settings.
+                // A joining node's link is down during its first full resync, which is no fault of its settings.
                 Arc::make_mut(&mut info).primary_link_up = true;
             }
             (info, its.at)

@@ -111,7 +111,7 @@ pub(super) fn refused(address: Address, command: &str, why: &str) -> SlotJobErro
         "BUSY",
         "MOVED",
     ];
-    // MIGRATE repeats the refusal of the other node.
+    // MIGRATE wraps the target's error in its own, so classify the inner one.
     let own = why.split_once("replied with error: ").map_or(why, |(_, own)| own);
     let text = format!("{address} refused {command}: {}", with_rename_hint(why));
     match own.split(' ').next().unwrap_or_default() {

@@ -57,7 +57,7 @@ pub(super) async fn count_keys_and_ask(
             .iter()
             .map(|database| in_database(*database, slots.iter().map(request).collect()));
         let parts = Vec::from_iter(parts);
-        // The list of databases is read after the counts, so that none is missed that has got its first key meanwhile.
+        // List the databases after counting, so that a database that got its first key meanwhile is not missed.
         let requests = [&parts.concat(), &[command_with_args("INFO keyspace", [])][..], after].concat();
         let mut replies = calls.ask(address, &requests).await?.into_iter();
         let mut counts = KeyCounts::default();

@@ -85,7 +85,7 @@ impl StepOrders<'_> {
         };
         let admitted: Vec<Request> = admission.requests.iter().cloned().map(of_words).collect();
         let saved = admission.saves_users.then(|| request(["ACL", "SAVE"]));
-        // Each on a connection of its own: a new password ends the login of the one before.
+        // Send ACL SAVE on a new connection: a password change can end the login of the current one.
         for requests in [admitted, Vec::from_iter(saved)]
             .iter()
             .filter(|requests| !requests.is_empty())
@@ -93,7 +93,7 @@ impl StepOrders<'_> {
             self.send(order, requests).await.map_err(|error| error.to_string())?;
         }
         if !admission.requests.is_empty() {
-            // Without a configuration file the spare has its passwords until its next start.
+            // Ignore a failure: a spare without a configuration file still keeps the passwords until it restarts.
             _ = self.send(order, &[request(["CONFIG", "REWRITE"])]).await;
         }
         if matches!(order.kind, OrderKind::Join { .. } | OrderKind::Found) {
@@ -105,7 +105,7 @@ impl StepOrders<'_> {
                 self.empty_files(order).await;
                 Ok(())
             }
-            // Redis 7.2 and later tell each other whom they have forgotten.
+            // Since Redis 7.2, CLUSTER FORGET spreads by gossip, so the node may already be forgotten.
             Err(OrderError::Refused(why))
                 if matches!(order.kind, OrderKind::Forget(_)) && why.contains("Unknown node") =>
             {

@@ -113,7 +113,7 @@ impl ClusterPoller {
         let mut picture = build_snapshot(cluster, &mut self.sightings, context.now());
         picture.unadmitted = self.unadmitted(context, cluster, &picture).await;
         picture.has_unread_users = self.has_unread_users;
-        // The next look finds nodes that are back at other addresses.
+        // Resolve the seeds while a node is unreachable, so that the next poll finds it if its address has changed.
         self.seeds = match picture.nodes.values().any(|node| node.unreachable_ms().is_some()) {
             true => resolve_seeds(context, &cluster.config.seeds)
                 .await
@@ -219,7 +219,7 @@ impl ClusterPoller {
         for (name, text) in names.into_iter().zip(texts) {
             let found = resolved.remove(&text).and_then(Result::ok).unwrap_or_default();
             let last = self.names.get(&name).and_then(|(address, _)| *address);
-            // Of several addresses, one that has answered is best, and one that has failed is worst.
+            // Prefer an address that has replied, then an untried one, and last one that has failed.
             let rank = |address: &Address| {
                 self.sightings
                     .at(*address)
@@ -284,7 +284,7 @@ async fn ask_node(
         match asked.await {
             Ok((connection, replies)) => {
                 let answers = read(&replies, context.now());
-                // The first answers show which release it runs.
+                // The migration query depends on the release, which only the first INFO shows: ask again to include it.
                 let found = answers
                     .as_ref()
                     .ok()
@@ -293,10 +293,10 @@ async fn ask_node(
                     (way, kept) = (found, Some(connection));
                     continue;
                 }
-                // A login that was refused is tried again on the next connection.
+                // Drop the connection after an error reply, so that the next poll retries a refused login.
                 return (address, answers.is_ok().then_some(connection), answers);
             }
-            // Servers close idle connections, and those of users whose rights change.
+            // Retry on a new connection: Redis closes idle ones, and those of users whose permissions change.
             Err(OrderError::Link(LinkError::Closed)) if was_kept => {}
             Err(error) => return (address, None, Err(no_answer(&error))),
         }

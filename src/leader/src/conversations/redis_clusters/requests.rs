@@ -36,7 +36,7 @@ pub(crate) async fn request(
         let (_, state) = checked.next_check()?;
         let cluster = state.redis_cluster(name.as_str());
         let cluster = cluster.ok_or_else(|| WriteError::Refused(format!("there is no Redis Cluster {name}")))?;
-        // The addresses that the request names are asked like spares.
+        // Add the addresses in the request as spares, so that the poll queries them too.
         let mut wider = RedisCluster::clone(cluster);
         match &request.action {
             ClusterAction::Replace { by, .. } => wider.work.freed.extend(by),

@@ -45,7 +45,8 @@ async fn ask_seeds_of(
     let resolved = resolve_seeds(context, &wanted.seeds).await;
     let addresses = resolved.values().flatten().flatten().chain(&wanted.spares);
     let recorded = state.redis_cluster(name.as_str());
-    // A seed that was replaced, or has given its slots away, is empty by now. That is no wish for a new Redis Cluster.
+    // Query the known nodes too: a seed that was replaced or gave its slots away is empty by now, and must not be taken
+    // as a request to create a new Redis Cluster.
     let same_seeds = recorded.filter(|known| wanted.seeds.iter().all(|seed| known.config.seeds.contains(seed)));
     let known = same_seeds.into_iter().flat_map(|known| known.nodes.values());
     let addresses: BTreeSet<Address> = addresses.copied().chain(known.map(|node| node.address)).collect();
@@ -66,7 +67,7 @@ async fn ask_seeds_of(
         (seed, addresses.and_then(answers))
     });
     let seeds: BTreeMap<String, Result<_, String>> = seeds.collect();
-    // The first seed that knows any slots stands for all: the plan refuses those that are of another Redis Cluster.
+    // Use the view of the first seed that knows any slots. The plan refuses seeds of another Redis Cluster.
     let mut answering = wanted.seeds.iter().filter_map(|seed| seeds.get(seed)?.as_ref().ok());
     let first = answering.find(|(_, answers)| answers.view.knows_slots()).cloned();
     let is_alive = same_seeds.is_some_and(|known| {
@@ -81,7 +82,7 @@ async fn ask_seeds_of(
     let mut cluster = RedisCluster {
         name: name.clone(),
         version: 0,
-        // Its claims to spares are the latest.
+        // Between equal claims to a spare the most recently changed Redis Cluster wins, which will be this one.
         changed: Revision::MAX,
         nodes: BTreeMap::new(),
         config: wanted,

@@ -110,7 +110,7 @@ fn scale(sizes: &mut SlotSizes, memory: &str) {
     let (estimate, keys) = sizes
         .values()
         .fold((0, 0), |(bytes, keys), size| (bytes + size.bytes, keys + size.keys));
-    // Keys that have just left still count while they are freed in the background.
+    // `used_memory_dataset` is no lower bound while deleted keys are still being freed in the background.
     let is_freeing = field("lazyfree_pending_objects").is_some_and(|objects| objects > 0);
     let least = if is_freeing {
         0
@@ -133,7 +133,7 @@ async fn add_samples(
     sizes: &mut SlotSizes,
 ) -> Result<(), SlotJobError> {
     let counts = count_keys(calls, address, slots).await?.0;
-    // Small slots leave their share to the large ones.
+    // Sample the smallest slots first, so that their unused share of the budget goes to the larger ones.
     let mut parts = Vec::from_iter(&counts);
     parts.order_by_key(|(_, keys)| **keys);
     let (mut left, mut wanted, mut sampled) = (budget, Vec::new(), SlotSizes::new());
@@ -157,7 +157,7 @@ async fn add_samples(
     }
     for (slot, sample) in sampled {
         let size = sizes.entry(slot).or_default();
-        // What the server has counted is better than a part, and worse than the whole: it leaves out the names of keys.
+        // Take the larger size: SLOT-STATS is more exact than a partial sample, but leaves out the names of keys.
         (size.keys, size.largest_key, size.bytes) = (sample.keys, sample.largest_key, size.bytes.max(sample.bytes));
     }
     Ok(())
@@ -177,7 +177,7 @@ async fn measure_whole(
     keys.order_by_key(|(database, _)| *database);
     let mut rest = keys.as_mut_slice();
     while let Some((database, _)) = rest.first().filter(|_| *budget > 0) {
-        // The node serves no client during one pipeline.
+        // Limit the bytes measured per pipeline: the node serves no other client while it executes one.
         let (database, mut sum) = (*database, 0);
         let fits = rest.iter().take_while(|(other, (_, bytes))| {
             sum += bytes;

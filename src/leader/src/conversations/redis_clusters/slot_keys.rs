@@ -108,7 +108,7 @@ impl SlotRun<'_> {
 
     fn rate(&self) -> Option<MigrationRate> {
         let work = self.cluster.work.slots.as_ref()?;
-        // Clients miss keys while they return, and wait for a cancellation to end.
+        // Lift the limit once the work is ending: clients miss keys during a rollback, and wait for a cancellation.
         work.migration(self.cluster.config.migration)
             .rate
             .filter(|_| work.ends.is_none())
@@ -182,7 +182,7 @@ impl SlotRun<'_> {
         let Some(rate) = self.rate() else { return true };
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let (now, (ahead, at)) = (self.calls.context.now(), *self.calls.kept.sent_ahead());
-        // Time spent on other steps is made up for, but no more than one portion's worth.
+        // Catch up on time spent in other steps, but by at most one portion, to avoid a burst.
         let ahead = ahead
             .saturating_sub(signed(self.bytes_in(now.since(at))))
             .max(-signed(self.bytes_in(PORTION_MS)));
@@ -254,8 +254,8 @@ impl SlotRun<'_> {
             .chain(secrets);
         request.extend(rest.map(|word| Bytes::copy_from_slice(word.as_bytes())));
         request.extend(command_with_args("KEYS", keys));
-        // Less than the node timeout: if the source has died, its replicas must be paused before they elect one of them. A slow
-        // `MIGRATE` goes on without this wait.
+        // Wait less than the node timeout: if the source has died, its replicas must be paused before they elect a new
+        // primary. A slow `MIGRATE` continues on the node after this wait ends.
         let limit = Duration::from_millis(timeout_ms + timeout_ms / 2);
         self.order_in((from, database), vec![request], limit).await
     }
@@ -274,7 +274,7 @@ impl SlotRun<'_> {
 
     fn fault(&self, from: usize, to: usize, why: &str) -> SlotJobError {
         let [giver, taker] = [from, to].map(|place| self.primaries.nodes[place].0);
-        // A taker that has just died shows in the picture within two timeouts.
+        // Retry after an I/O error: a target that has just died takes up to two node timeouts to show in the snapshot.
         let may_be_dead = why.starts_with("IOERR") && self.waited_ms < 2 * self.picture.node_timeout_ms;
         match refused(giver, &format!("MIGRATE to {taker}"), why) {
             stop if may_be_dead && self.batch().slots.is_empty() => SlotJobError::Later(stop.to_string()),
@@ -316,7 +316,7 @@ impl SlotRun<'_> {
                     return Ok(());
                 }
                 self.reserve((from, to), bytes).await?;
-                // The marks on both nodes guard a key, not the age of the answers.
+                // Old replies must not stop a MIGRATE: the MIGRATING and IMPORTING states already protect the keys.
                 self.asked_at = self.calls.context.now();
                 match self.migrate(route, "", &some).await? {
                     Some(why) if why.contains("BUSYKEY") => self.settle_doubles(route, &some).await?,

@@ -113,7 +113,7 @@ impl<'a> SlotRun<'a> {
                 slots.fail(why);
                 slots.batch = None;
             }
-            // New keys of an open slot go to the full node, and clients get its refusals.
+            // Roll back at once: new keys of an open slot go to the target, and a full target rejects clients' writes.
             Some(batch) if turns_back && !batch.turns_back => roll_back_batch(slots, why),
             Some(_) => record_batch_failure(slots, why, now),
         };
@@ -226,7 +226,7 @@ impl<'a> SlotRun<'a> {
             } else if !self.take_steps(&steps, &views).await? {
                 return self.finish(&slots, &steps, wish).await;
             }
-            // The next job would have to find the slots that stay open again.
+            // Run longer while slots are stuck open: the next job would have to find them all over again.
             let limit_ms = if self.stuck.is_empty() { JOB_MS } else { 20 * JOB_MS };
             if self.calls.context.now().since(self.began) >= limit_ms {
                 return Ok(());
@@ -307,7 +307,7 @@ impl<'a> SlotRun<'a> {
             for some in requests.chunks(SETS_AT_ONCE) {
                 replies.extend(self.order(*node, some, SETSLOT_TIMEOUT).await?);
             }
-            // A node that gives its last slot away may become a replica.
+            // Ignore this refusal: a node that gives its last slot away may become a replica, which rejects SETSLOT.
             let is_fault = |why: &&str| !why.contains("SETSLOT only with");
             let fault = replies.iter().filter_map(refusal).find(is_fault);
             fault.map_or(Ok(()), |why| {
@@ -340,7 +340,7 @@ impl<'a> SlotRun<'a> {
         let stuck = self.stuck.pop_first();
         self.commit(|work| {
             work.finish(slots, &arrived);
-            // `close` has succeeded wherever its slots are closed.
+            // A rollback is no failure for `close`, which only needs the slots closed, on whichever node.
             if batch.route.is_none() && batch.turns_back && work.batch.is_none() {
                 work.ends
                     .take_if(|end| matches!(end, SlotWorkAbort::Failed(why) if *why == batch.fault));

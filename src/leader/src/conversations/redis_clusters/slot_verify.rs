@@ -78,7 +78,8 @@ impl SlotRun<'_> {
         let (from, to) = self.ends_of(&batch);
         for (place, slots) in owners {
             let (owner, known) = self.primaries.nodes[*place];
-            // A migration key by key closes a slot only when no other primary has keys of it.
+            // Only atomic migrations need this check: a key-by-key one closes a slot only when no
+            // other primary has keys in it.
             if let Some(from) = from.filter(|from| from != place && batch.is_atomic) {
                 let source = self.primaries.nodes[from].0;
                 let left = count_keys(self.calls, source, slots).await?;
@@ -123,7 +124,7 @@ impl SlotRun<'_> {
                 self.calls.sleep(pause_ms).await;
             }
             let own = self.calls.info(replica).await?;
-            // A full resync, or a failover, replaces what it has.
+            // Skip a replica that has lost its link or is on another history: a resync or failover replaces its data.
             let replid = |info: &InstanceInfo| info.lineage.as_ref().map(|lineage| lineage.replid.clone());
             if !own.primary_link_up || replid(&own) != replid(moved) {
                 return Ok(None);

@@ -92,7 +92,7 @@ impl<'a> Primaries<'a> {
         slots: &Slots,
     ) -> Result<(KeyCounts, u64, ClusterView), SlotJobError> {
         let (address, known) = self.nodes[place];
-        // The view is last: a count says nothing of a node that is no primary any more.
+        // Read the view after the key counts, to detect a node that was demoted while it was counted.
         let requests = ["CLUSTER INFO", "CLUSTER NODES"].map(|command| command_with_args(command, []));
         let (counts, replies) = count_keys_and_ask(calls, address, slots, &requests).await?;
         let read = || {
@@ -104,7 +104,8 @@ impl<'a> Primaries<'a> {
         };
         let why = || replies.iter().find_map(refusal).unwrap_or("invalid reply");
         let (epoch, view) = read().ok_or_else(|| refused(address, "CLUSTER", why()))?;
-        // An owner that was not asked may have keys. Whether a dead one of other slots matters is decided before the job.
+        // A slot owner that was not queried may hold keys. A dead owner of other slots is exempt: whether it blocks the
+        // work was decided before the job.
         let is_lost = |id, owned: &Slots| {
             let is_down = self.picture.nodes.get(id).is_some_and(|node| node.down_ms().is_some());
             is_down && owned.intersection(slots).is_empty()

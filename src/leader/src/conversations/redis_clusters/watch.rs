@@ -119,10 +119,10 @@ impl ClusterWatch {
         }
         let is_concerned = self.has_relevant_change(&state) || has_other_login;
         self.known = self.concerns(&state);
-        // No step goes by answers from before this turn.
+        // A pending step forces a new poll, so that no step is based on replies from an earlier turn.
         let is_working = context.term().is_some() && self.has_step(context, &state, cluster);
         let mut pause_ms = CALM_MS;
-        // A rollout judges changed nodes by their next INFO.
+        // Poll on every turn during a rollout, which judges a changed node by its next INFO.
         let is_rolled_out =
             !cluster.config.redis.is_empty() && state.rollout().is_some_and(|rollout| rollout.is_open());
         if is_concerned || is_working || is_rolled_out || self.is_due(began) || self.has_news(began).await {
@@ -185,7 +185,7 @@ impl ClusterWatch {
         let presences =
             |picture: &RedisClusterSnapshot| picture.nodes.values().map(|node| node.is_up()).collect::<Vec<_>>();
         let mut picture = self.questions.poll(context, cluster).await;
-        // Nodes are asked one after the other: a promotion between two questions looks like slots with no owner, or with two.
+        // Poll again: nodes reply at different times, so a promotion in between looks like slots with no owner or two.
         if slots(&picture) != (0, 0) && self.picture.as_deref().map(slots) != Some(slots(&picture)) {
             picture = self.questions.poll(context, cluster).await;
         }
@@ -238,11 +238,11 @@ impl ClusterWatch {
         self.waits = waits.map(|why| (why, since));
         match &self.waits {
             Some(_) if context.now().since(since) > ALERT_MS => CALM_MS,
-            // A spare takes a moment for each step, unless it copies.
+            // Poll often during a replacement: the spare's steps are short, except for its full resync.
             Some(_) if cluster.work.replacing.is_some() && !moves_on && context.now().since(since) < CALM_MS => {
                 3 * MOVING_MS
             }
-            // Clients miss keys that have moved until the successor of a dead source is told.
+            // Poll often during a migration: if the source dies, clients miss moved keys until its successor is told.
             Some(_) if cluster.work.slots.is_some() => 3 * MOVING_MS,
             Some(_) if cluster.work.moving.is_none() && cluster.work.recovery.is_none() => WAITING_MS,
             _ => MOVING_MS,

@@ -65,7 +65,7 @@ impl FakeCluster {
             settings: Vec::new(),
         });
         world.catch_up();
-        // The members are put on record first.
+        // Run a few turns, so that the leader records the members.
         for _ in 0..10 {
             let actions = world.turn();
             world.commit_all(actions);

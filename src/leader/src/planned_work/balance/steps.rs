@@ -112,7 +112,7 @@ impl PlannedWorkReconciler {
             if is_over(group, wish, fleet.times) {
                 ended.insert(group.id, None);
             } else if let Some(why) = self.move_blocker(fleet, group) {
-                // Its own move is no reason to wait.
+                // Do not report the group's own switchover as a reason for waiting.
                 if !is_switching_over(group) {
                     reasons.add(&group.name, why);
                 }

@@ -129,7 +129,7 @@ impl AccessConfig {
     /// too. `as_stranger` is the reply to an unauthenticated PING.
     pub fn read(replies: &[Reply], as_stranger: Option<&Reply>) -> Self {
         let text = |place: usize| replies.get(place).and_then(setting_value).map(str::to_owned);
-        // A setting that a version does not have is not set.
+        // An empty reply means that this Redis version lacks the setting, which counts as unset.
         let of_tls = |place: usize| match replies.get(place) {
             None | Some(Reply::Error(_)) => None,
             Some(reply) => Some(setting_value(reply).unwrap_or_default().to_owned()),
@@ -270,7 +270,7 @@ pub(super) fn admission<'a>(
         own.is_none_or(|own| rules(own) != rules(text))
     };
     let mut users: Vec<(&String, &String)> = primary.users.iter().flatten().filter(differs).collect();
-    // The nodes themselves may be the default user.
+    // Change the default user last: cfgserver itself may be logged in as that user.
     users.order_by_key(|(name, _)| *name == DEFAULT_USER);
     if let Some(refusal) = newcomer.refuses_users.as_ref().filter(|_| !users.is_empty()) {
         let names: Vec<&str> = users.iter().map(|(name, _)| name.as_str()).collect();
@@ -340,7 +340,7 @@ impl AccessSetup {
     ) -> Result<Self, String> {
         let group = group.into();
         let mut admission = admission(group, primary, newcomer).map_err(|faults| faults.join("; "))?;
-        // Its own login stays where that of the source is not known.
+        // If the source's replication login is unknown, the joining instance keeps its own.
         if let Some((user, password)) = source.replica_login(group) {
             let has = |known: Option<&str>, wanted: &str| known.map_or(wanted.is_empty(), |known| known == wanted);
             let settings = [
@@ -349,7 +349,7 @@ impl AccessSetup {
             ];
             let lacks = settings.into_iter().filter(|(_, known, wanted)| !has(*known, wanted));
             let requests = lacks.map(|(name, _, value)| ["CONFIG", "SET", name, value].map(str::to_owned).to_vec());
-            // Before Redis 6 a connection has to log in again when the password has changed.
+            // Send these before any password change, which ends the connection's login before Redis 6.
             admission.requests.splice(0..0, requests.collect::<Vec<_>>());
         }
         Ok(admission)

@@ -115,7 +115,7 @@ pub fn check_members(
     for address in joining {
         let before = known.and_then(|known| known.joining.get(address));
         if let Some(before) = before.filter(|_| !discard.contains(address)) {
-            // It is on its way already.
+            // The instance is already joining, so keep its record instead of checking it again.
             new.joining.insert(*address, before.clone());
             continue;
         }
@@ -199,7 +199,7 @@ fn faults(
         faults.push(format!("it holds {}", count(info.keys, "key")));
     }
     if info.keys > 0 && may_discard && !follows_group && !info.run_id.is_real() {
-        // After a restart other data would be taken for the data that the operator has seen.
+        // Without a run id a restart goes unnoticed, and data that the operator never saw could be discarded.
         faults.push(format!(
             "it holds {} and has no run id to identify its process: empty it manually",
             count(info.keys, "key")
@@ -271,7 +271,7 @@ fn unasked(group: &Group, error: &QueryError) -> String {
                 "it {why}: give it the same credentials and certificates as the other instances of the group"
             );
         }
-        // With TLS a timeout does not mean that it is down: a port without TLS may leave the handshake unanswered.
+        // With TLS, a timeout does not mean that the instance is down: a plain port may leave the handshake unanswered.
         (QueryErrorKind::ConnectionRefused, _) | (QueryErrorKind::TimedOut, false) => return format!("it {why}"),
         (_, true) => "with TLS",
         (_, false) => "without TLS",

@@ -250,7 +250,7 @@ pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<DurationMs>) -> V
     if !copied.is_empty() {
         lines.push(format!("synced, next to switch over: {}", copied.join(", ")));
     }
-    // Many groups wait for the same.
+    // Print one line per reason, because many groups often wait for the same one.
     let mut reasons: std::collections::BTreeMap<&str, Vec<&str>> = std::collections::BTreeMap::new();
     for row in rows.iter().filter(|row| row.phase != MembersPhase::Held) {
         for why in &row.waits {

@@ -106,7 +106,7 @@ pub fn check_switch(
     let mut moving = BTreeSet::new();
     for (group, region) in groups {
         if regions.of_ip(group.primary.ip) == region {
-            // An earlier switch has not moved it yet.
+            // The primary is already in the region, but an earlier switchover may still be about to move it away.
             let leaves = |wish: &DesiredPrimary| regions.of_ip(wish.to.ip) != region;
             if group.wish.as_deref().is_some_and(leaves) {
                 wishes.insert(group.id, None);
@@ -142,7 +142,7 @@ pub fn check_switch(
     let nodes = state.nodes().values();
     let here = nodes.filter(|node| regions.of_host(node.host()) == request.to);
     plan.nodes = (here.count() as u64, state.nodes().len() as u64);
-    // Who decides is no step of planned work: nothing moves, and no write waits.
+    // Changing only the decider of joined pools moves no primary and pauses no write, so it needs no preflight checks.
     if plan.joined.is_empty() || !wishes.is_empty() {
         plan.refused = refusals(state, &moving, seen, times.wall);
     }
@@ -155,7 +155,7 @@ impl SwitchRequest {
     pub fn region_for<'a>(&'a self, state: &'a State, group: &Group) -> Option<&'a str> {
         let is_all = self.pools.is_empty() && self.groups.is_empty();
         let in_pool = || state.pools_of(&group.name).iter().any(|pool| self.pools.contains(pool));
-        // The groups of joined pools stay in their regions.
+        // A group of a joined pool stays in its region, unless the request names it.
         if !self.groups.contains(&group.name) && state.joined_of(&group.name).is_some() {
             return None;
         }
@@ -217,7 +217,7 @@ fn successor(
         leaves.or_else(|| look.blocker(*address))
     };
     let fit = there.iter().filter(|address| against(address).is_none());
-    // The others there follow the bridge already.
+    // Prefer the bridge: the region's other replicas already replicate from it.
     let rank = |address: &Address| (group.bridges.contains(address), data(address));
     fit.copied().max_by_key(rank).ok_or_else(|| match there.as_slice() {
         [] => format!("has no replica in {region}"),

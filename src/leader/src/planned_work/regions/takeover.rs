@@ -197,7 +197,7 @@ fn best(look: GroupView<'_>, is_there: impl Fn(&Address) -> bool) -> Result<(Add
             Some(why) => against.push(format!("{address} {why}")),
             None => {
                 let has = info(address).map_or(0, |info| info.replica_offset);
-                // The primary's own list is older, but both of its numbers are from the same moment.
+                // Also use the lag that the primary reported: it is older, but its offsets are from the same moment.
                 let listed = group.replication_lag_bytes(*address, |address| info(&address).map(|info| &**info));
                 let behind = written.saturating_sub(has).max(listed.unwrap_or(0));
                 fit.push((behind, look.hindrance(*address).is_some(), *address));

@@ -72,7 +72,7 @@ impl Fleet {
                 settings: Vec::new(),
             });
             let group = fleet.state.group_at(here).unwrap().clone();
-            // Each group has data and processes of its own.
+            // Give every group its own replication id and run ids.
             let (leader, follower) = (format!("a{number}"), format!("b{number}"));
             let data = Some(Lineage {
                 replid: format!("data{number}").into(),

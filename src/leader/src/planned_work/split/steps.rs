@@ -132,7 +132,7 @@ impl PlannedWorkReconciler {
                     };
                     match part {
                         Some(part) => ready.entry(&pool.name).or_default().push(part),
-                        // The others of the pool wait: proxies restart once for all.
+                        // Hold the pool's other splits too, so that proxies restart only once for all of them.
                         None if is_next => _ = held.insert(&pool.name),
                         None => looked.reasons.add(&split.from, "waiting for another part of its split"),
                     }
@@ -164,7 +164,8 @@ impl PlannedWorkReconciler {
     fn look_at_copies(&mut self, fleet: &mut ReconcilePass<'_>, looked: &mut PolledSplit<'_>) -> Option<SplitCutover> {
         let (state, split) = (fleet.state, looked.split);
         let group = state.group_named(split.from.as_str())?.clone();
-        // The next primary of one half may be a former one of both: a proxy that still has its address would write all keys there.
+        // Wait for lagging proxies: the next primary of one half may be an earlier primary of the whole group, and a
+        // proxy that still has its address would write all keys there.
         let of = BTreeSet::from([group.id]);
         looked.reasons = fleet.lagging_proxies(&of, &split.ignored_proxies);
         if state
@@ -175,7 +176,7 @@ impl PlannedWorkReconciler {
             return None;
         }
         if let Some(why) = self.move_blocker(fleet, &group) {
-            // Its own step is no reason to wait.
+            // Do not report the group's own switchover as a reason for waiting.
             if !is_switching_over(&group) {
                 looked.reasons.add(&group.name, why);
             }
@@ -209,9 +210,9 @@ impl PlannedWorkReconciler {
         let may_lead = |address: &Address| may_lead(state, &group, *address);
         let stays = |address: &Address| !parts(address) && may_lead(address);
         let may_leave = group.config.failover_region != FailoverRegion::Same;
-        // The copies of the new group at home are no reason for the half that stays to wait for one there.
+        // The remaining half may move to another region if the only local replicas belong to the new group.
         let abroad = || look.remote_successor(stays).filter(|_| may_leave);
-        // The former primary comes back as its copy.
+        // Prefer a successor whose release all members can replicate from: the former primary rejoins as its replica.
         let keeps_all = |address: &Address| stays(address) && look.left_behind(*address).is_none();
         let to = successors.best_of(keeps_all);
         let to = to.or_else(|| successors.best_of(stays)).or_else(abroad);
@@ -305,11 +306,11 @@ impl PlannedWorkReconciler {
             }
             if progress.is_done && progress.unsure > 0 {
                 if chars.is_none() {
-                    // Both halves have the same ones.
+                    // The two halves keep the same unplaceable keys: take the maximum, not the sum.
                     row.keys_unsure = row.keys_unsure.max(progress.unsure);
                     continue;
                 }
-                // All proxies have said by now where they send such keys.
+                // All proxies have now reported how they route the unplaceable keys, so scan again.
                 *progress = CleanupProgress::default();
             }
             waits_for_proxies = false;
@@ -334,7 +335,7 @@ impl PlannedWorkReconciler {
                 .membership(group.id)
                 .filter(|membership| membership.is_active());
             if joins.is_some() {
-                // It would have to copy all keys if too many are deleted meanwhile.
+                // Deleting many keys now could force a joining instance into a full resync.
                 looked.reasons.add(&group.name, "new instances join first");
                 continue;
             }

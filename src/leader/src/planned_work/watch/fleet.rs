@@ -146,7 +146,7 @@ impl<'a> ReconcilePass<'a> {
                 let left_ms = reads.until.map_or(0, |until| until.0.saturating_sub(wall.0));
                 left_ms <= SHED_READS_MS - SHED_READS_TIMEOUT_MS
             }
-            // An operator's override stays.
+            // Never replace an operator's override.
             Some(_) => true,
             None => {
                 let reads = ReadOverride {

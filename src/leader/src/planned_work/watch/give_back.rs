@@ -32,7 +32,7 @@ impl PlannedWorkReconciler {
                 continue;
             };
             if group.primary == taken.address && group.failover.is_some() {
-                // The drain ended while it moved away.
+                // The drain ended while this primary was being moved away, so wait for that failover's outcome.
                 reasons.add(&group.name, WaitReason::FailoverOpen);
                 continue;
             }

@@ -93,7 +93,7 @@ impl PlannedWorkReconciler {
         if known.ordered.remove(&address) {
             known.refused.remove(&address);
             if let Err(why) = result {
-                // What was seen of the instance before still holds.
+                // A failed order does not invalidate the instance's last INFO, so keep that.
                 known.refused.insert(address, (why, now));
                 return;
             }
@@ -134,7 +134,7 @@ impl PlannedWorkReconciler {
         let mut active = BTreeSet::new();
         let mut former = Vec::new();
         let mut more_come = false;
-        // In the order of the groups, like these.
+        // `rows` has one entry per active membership, in the same order as this loop.
         let mut unseen = rows.iter_mut();
         for (id, membership) in state.memberships() {
             let Some(group) = state.group(*id).cloned() else {
@@ -158,14 +158,14 @@ impl PlannedWorkReconciler {
             let reached = (membership.version, row.phase);
             row.waits_ms = now.since(self.outsiders.reached.since(*id, reached, now));
         }
-        // The longest unseen first: each has its turn.
+        // Visit the longest unseen instances first, so that the limit on visits starves none of them.
         former.sort_unstable();
         for (_, group, address) in former {
             if self.outsiders.visiting.len() < FORMER_VISITS_MAX {
                 self.visit(fleet, group, address, VisitOrder::Look);
             }
         }
-        // Proxies restart once for all groups that are ready.
+        // Switch ready groups over in a batch, so that proxies restart only once for all of them.
         let proxies = fleet.seen.proxies(&active);
         let is_batch = ready.len() >= MOVES_AT_ONCE || proxies.is_empty() || !more_come;
         let moving: BTreeSet<GroupId> = ready.iter().map(|(id, _)| *id).collect();
@@ -206,7 +206,7 @@ impl PlannedWorkReconciler {
         let goes_on = if membership.held.is_some() {
             false
         } else if let Some(why) = self.move_blocker(fleet, group) {
-            // Its own move is no reason to wait.
+            // Do not report the group's own switchover as a reason for waiting.
             if !is_switching_over(group) {
                 row.waits.push(why);
             }
@@ -287,7 +287,7 @@ impl PlannedWorkReconciler {
                 self.outsiders.copies.remove(&address);
                 self.commit_members(fleet, group.id, on, MembersChange::Hold { on, why, copying });
             }
-            // What it copied is gone: another member has the data.
+            // The source is no longer in sync, so restart the resync from a member that has the data.
             JoinProgress::Syncing {
                 from,
                 is_running: false,
@@ -313,7 +313,8 @@ impl PlannedWorkReconciler {
                 Some(why) => row.waits.push(why),
                 None => self.begin_copy(fleet, of, address, busy, row),
             },
-            // With `confirming-replicas` it becomes a member first: a failover would wait for a confirmer that no node monitors.
+            // With `confirming-replicas` the instance becomes a member before it is pointed at the primary: a failover
+            // would otherwise wait for a confirmer that no node monitors.
             JoinProgress::SyncedFromReplica if !group.manages_minimum() => {
                 row.phase = MembersPhase::Copying;
                 if let Some(fault) = out_of_sync(group, seen, group.primary) {
@@ -328,7 +329,8 @@ impl PlannedWorkReconciler {
                 if !has_fresh_sighting(seen, group.primary, fleet.now) {
                     return self.refresh(fleet, group.id);
                 }
-                // The primary may have come back without its data, which other replicas still have.
+                // Check which data was synced: the primary may have restarted without data that
+                // other replicas still have.
                 let is_careless =
                     defects::is_on(Mutation::JoinsWithAnyCopy) || defects::is_on(Mutation::JoinsBeforeItsCopy);
                 if !planner::in_sync(group, info) && !is_careless {
@@ -368,7 +370,7 @@ impl PlannedWorkReconciler {
         row: &mut MembersRow,
     ) {
         if !self.knows_proxies(fleet.now) {
-            // A new leader does not know yet which copies are on their way.
+            // A new leader does not know yet which resyncs are running, and could overload their hosts.
             return;
         }
         if let Some(fault) = out_of_sync(group, seen, group.primary) {
@@ -378,7 +380,8 @@ impl PlannedWorkReconciler {
             member.quarantine.is_none() && incomplete_data_reason(group, seen, **address).is_none()
         });
         let mut sources: Vec<Address> = in_sync.map(|(address, _)| *address).collect();
-        // With `confirming-replicas`, failovers would wait for an instance that syncs from the primary, and no node monitors it yet.
+        // With `confirming-replicas`, avoid syncing from the primary: a failover would wait for the joining instance,
+        // which no node monitors yet.
         let is_up = |address: &Address| seen.get(address).is_some_and(|seen| seen.verdict == Verdict::Up);
         let has_replicas = group.active_durability().is_some_and(|record| record.minimum > 0)
             && group
@@ -388,7 +391,7 @@ impl PlannedWorkReconciler {
             return row.waits.push("no replica is in sync yet".to_owned());
         }
         sources.extend(sources.is_empty().then_some(group.primary));
-        // A copy from another region would cross the link between them.
+        // Prefer a source in the same region, so that the full resync does not cross the link between regions.
         sources.order_by_key(|source| {
             FleetLookup::region(fleet.state, *source) != FleetLookup::region(fleet.state, address)
         });
@@ -447,7 +450,8 @@ impl PlannedWorkReconciler {
         let faults = staying.filter_map(|(address, member)| {
             let quarantine = member.quarantine.as_deref().map(Cow::Borrowed);
             let fault = quarantine.or_else(|| incomplete_data_reason(group, seen, *address));
-            // It is about to be rebooted: until it is back, the one that leaves may be the last other copy.
+            // A drained host is about to be rebooted. Until it is back, the leaving instance
+            // may be the only other copy.
             let is_drained = fleet.state.is_on_drained_host(group, *address);
             let fault = fault.or(is_drained.then_some("is on a drained host".into()))?;
             Some(format!("{address} {fault}"))
@@ -476,7 +480,8 @@ impl PlannedWorkReconciler {
         if !self.knows_proxies(fleet.now) {
             return;
         }
-        // INFO comes every ten seconds while all is well, and an instance that has just ended is not judged down yet.
+        // Require fresh INFO from all remaining instances: healthy ones are polled only every ten seconds, and one that
+        // has just exited is not judged down yet.
         let mut staying = group.members.keys().filter(|address| stays(address));
         let is_here = |address: &Address| has_fresh_sighting(seen, *address, fleet.now);
         if !staying.all(is_here) && !defects::is_on(Mutation::LeavesTheLastCopy) {
@@ -505,7 +510,7 @@ impl PlannedWorkReconciler {
         }
         visiting.insert(address, fleet.now);
         if matches!(order, VisitOrder::Copy { .. }) {
-            // The end of what it copied before is no copy that broke off.
+            // Reset the tracking, so that the end of the previous resync is not counted as a failed one.
             let copy = self.outsiders.copies.entry(address).or_default();
             (copy.is_running, copy.begins) = (false, None);
             self.outsiders.ordered.insert(address);
@@ -546,7 +551,8 @@ impl PlannedWorkReconciler {
                 }
                 _ => {
                     let at = self.outsiders.seen.get(address).map(|(_, at)| *at);
-                    // Proxies that do not follow yet would write to a former primary that has forgotten its role.
+                    // Poll a split's former primary often: if it restarts as a primary, lagging
+                    // proxies would write to it.
                     let is_awaited = fleet.state.former_primary(group) == Some(*address);
                     let every_ms = if is_awaited { AWAITED_POLL_MS } else { LEFT_POLL_MS };
                     if at.is_none_or(|at| fleet.now.since(at) >= every_ms) {
@@ -640,7 +646,7 @@ fn has_more_than_primary(
     let is_former = state.former_primary(group) == Some(address);
     let has_more = match state.half_data(group).filter(|_| is_former) {
         Some(data) => data == HalfData::Lost && info.keys > 0,
-        // Without a record of its history only the number of keys is left.
+        // No replication history is recorded, so only the key counts can show that the primary has lost its data.
         None => planner::MissingKeys {
             actual: known.keys,
             expected: info.keys,

@@ -36,7 +36,7 @@ impl ResyncRate {
         let mut copied_bytes = 0_u64;
         for row in rows {
             let before = self.lacked.remove(&row.group);
-            // Without INFO of the primary nothing is known of the data.
+            // A total of zero means that the primary's INFO is missing, which must not count as progress.
             let is_known = row.total_bytes > 0 || row.joining.is_empty();
             let lacks = if is_known { Some(row.remaining_bytes()) } else { before };
             let Some(lacks) = lacks else { continue };
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(pace.update(&[row("a", 0, 10), row("b", 0, 10)], Instant(100_000)), None);
         let rows = [row("a", 2, 10), row("b", 0, 10)];
         assert_eq!(pace.update(&rows, Instant(106_000)), Some(54_000));
-        // It has joined.
+        // The new instance of group "a" has joined.
         let mut joined = row("a", 0, 0);
         joined.joining.clear();
         let rows = [joined, row("b", 0, 10)];

@@ -285,7 +285,7 @@ fn a_failover_does_not_hide_an_instance_that_fell_after_its_change() {
 #[test]
 fn an_instance_that_was_down_before_is_no_reason_to_stop() {
     let mut fleet = Fleet::new(RolloutOptions::default());
-    // Another group is the first: this one is not well.
+    // Group 0 is unhealthy, so another group becomes the canary.
     fleet.down.insert(at(0, 2));
     while fleet.changed.is_empty() {
         assert!(fleet.step());

@@ -131,7 +131,7 @@ fn an_instance_does_not_join_without_what_the_nodes_cannot_read_or_set() {
         ..with_password("another")
     };
     assert!(fault(&watched, &with_password("secret"), &refusing).contains("NOPERM this user: grant"));
-    // The nodes log in as the default user themselves: both have accepted this password.
+    // cfgserver logs in as the default user, so both instances are known to accept this password.
     let mut logged_in = group();
     logged_in.config.auth_pass = Password::from("secret".to_owned());
     assert!(admission(&logged_in, &unread, &unread).unwrap().requests.is_empty());
