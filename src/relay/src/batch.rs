@@ -234,7 +234,7 @@ impl Batch {
     /// overwrite much newer writes. `None` for an empty batch.
     pub fn timeout_ms(&self) -> Option<u64> {
         let bytes: usize = self.steps.iter().map(BatchStep::bytes).sum();
-        // A megabyte takes a second on the slowest link.
+        // Allow one more second per megabyte, the speed assumed for the slowest link.
         (bytes > 0).then_some(1_000 + bytes as u64 / 1_000)
     }
 

@@ -314,7 +314,7 @@ impl StreamAnnotator {
 }
 
 fn is_partial(words: &[Bytes]) -> bool {
-    // The most frequent write is not worth an analysis.
+    // Fast path: a plain SET is the most frequent write and is never partial, so skip the analysis.
     let is_plain_set = words[0].eq_ignore_ascii_case(b"SET")
         && !words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"KEEPTTL"));
     !is_plain_set && WriteCommand::of(words.to_vec()).is_some_and(|write| write.is_partial())

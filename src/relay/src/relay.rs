@@ -95,7 +95,7 @@ pub struct RelayLimits {
 impl Default for RelayLimits {
     fn default() -> Self {
         Self {
-            // A script blocks its instance: this is about half a millisecond.
+            // A script blocks its instance, and a batch of this size does so for about half a millisecond.
             batch_bytes: 16 << 10,
             window_bytes: 4 << 20,
             flight_bytes: 32 << 20,
@@ -357,7 +357,7 @@ impl Relay {
             .follower_times
             .latest_ms(self.echoed + 1)
             .filter(|_| self.flights.has_any(self.echoed));
-        // A stream that stands still shows no writes, and none of the relay's batches.
+        // Count unconfirmed batches too: a stalled stream shows no writes, and would otherwise look free of lag.
         let batches = [&self.to_decider, &self.to_follower].map(Outbox::oldest_ms);
         let waits = batches.into_iter().chain([oldest]).flatten().min();
         waits
@@ -392,7 +392,7 @@ impl Relay {
     }
 
     fn flush_to_follower(&mut self) {
-        // A filling begins anew after a restart, so that names need not be stored before its end.
+        // A restart begins the fill again, so the names of unsettled keys need not be stored until it ends.
         let names = match self.filling() {
             FillMode::No => self.unsettled.take_set_updates(),
             _ => Vec::new(),
@@ -428,7 +428,8 @@ impl Relay {
         while self.applied_links.front().is_some_and(|(end, _)| *end <= self.judged) {
             self.applied_links.pop_front();
         }
-        // No write that is still to be sent was made before the follower had these bytes.
+        // The follower had the decider's stream up to `seen` before it made any write that is still unsent, so earlier
+        // decider writes cannot conflict with those.
         let seen = match self.has_unsent() || self.flights.is_spilled() {
             true => self.sent_seen,
             false => self.judged.min(self.scout.seen),

@@ -138,7 +138,7 @@ impl JoinedStatus {
         joined.retain(|row| name.is_none_or(|name| row.name == name.as_str()));
         joined.iter_mut().for_each(|row| row.add_reports(keepers));
         let check = state.joins().check.as_ref().map(|wanted| {
-            // All keepers of a region read the same streams.
+            // Keep one report per group instead of adding them up: all keepers of a region read the same streams.
             let mut groups = BTreeMap::new();
             let reports = keepers.iter().filter_map(|keeper| keeper.report.check.as_ref());
             for report in reports.filter(|report| report.until == wanted.until) {

@@ -102,7 +102,7 @@ fn choose_decider(last: usize, wished: usize, rests: [ResumePoint; 2], marks: [&
         [true, false] => Some(1 - last),
         [false, false] => None,
     };
-    // It was restarted from an older file, and nothing tells which of its own writes it has lost.
+    // A side that restarted from an older file cannot be the source: nothing shows which of its own writes it lost.
     let is_rolled_back = |at: usize| rests[at] == ResumePoint::Unknown && marks[at].applied < marks[1 - at].confirmed;
     source
         .filter(|at| !is_rolled_back(*at))
@@ -118,7 +118,7 @@ impl StartPlan {
         relay: u64,
         now_ms: u64,
     ) -> Result<Self, UndecidedError> {
-        // A failover can bring back a mark from before an order to fill.
+        // Take the highest epoch: a failover can bring back a mark from before a fill request.
         let epochs = sides.iter().flat_map(|side| &side.mark).map(|mark| mark.epoch);
         let epoch = epochs.fold(wish.epoch, u64::max);
         let (flushes, epoch) = (wish.flush > epoch, epoch.max(wish.flush));
@@ -181,7 +181,7 @@ impl StartPlan {
         });
         let is_cut_short = first[follower].conflicts_checked < sides[decider].retained_after
             || first[follower].confirmed < sides[follower].retained_after;
-        // Only the bytes that marks name are known to be the last ones of commands.
+        // Do not start at the oldest retained byte: only offsets from marks are known to be command boundaries.
         let readable = |at: usize, byte: u64, otherwise: u64| {
             if byte < sides[at].retained_after {
                 otherwise
@@ -192,14 +192,14 @@ impl StartPlan {
         first[follower].confirmed = readable(follower, first[follower].confirmed, applied[follower]);
         first[follower].conflicts_checked = readable(decider, first[follower].conflicts_checked, applied[decider]);
         let needed = match (rests[follower], rests[decider]) {
-            // A decider has names if a failover has taken it back to the time when it followed.
+            // A decider lists unsettled keys only if a failover has taken it back to when it was the follower.
             (ResumePoint::After(_), ResumePoint::After(_))
                 if is_whole(follower) && !is_cut_short && !sides[decider].has_unsettled_keys =>
             {
                 FillMode::No
             }
             _ if sides[follower].is_empty || flushes => FillMode::Yes,
-            // The former decider has the better values of these keys.
+            // The follower is the former decider and has the better values of the unsettled keys, so save them.
             _ if sides[decider].has_unsettled_keys && marks[follower].is_some() => FillMode::Saving,
             (ResumePoint::After(_), ResumePoint::After(_) | ResumePoint::Gone) => FillMode::Yes,
             (ResumePoint::After(_), ResumePoint::Unknown)
@@ -211,7 +211,7 @@ impl StartPlan {
         };
         first[follower].filling = needed.max(marks[follower].map_or(FillMode::No, |mark| mark.filling));
         if needed != FillMode::No {
-            // The time makes it higher than that of a mark which is gone now, and which a failover may bring back.
+            // Use the time, so that the generation also exceeds that of a lost mark that a failover may bring back.
             fills = now_ms.max(fills + 1);
         }
         first.iter_mut().for_each(|mark| mark.fill_generation = fills);
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn writes_that_cannot_be_forwarded_are_overwritten_only_on_an_operators_word() {
-        // The source of the fill without and with a takeover by side 1.
+        // Columns: the events of both sides, then the fill's source without and with a takeover by side 1.
         let cases = [
             ([NOTHING, NOTHING], Some(0), 0),
             ([RESTARTED, NOTHING], Some(0), 0),

@@ -216,7 +216,7 @@ impl KeyWrites {
             KeyPart::Scores => self.replaced,
             KeyPart::Member(kind, name) => {
                 let member = self.members.get(&name[..]).map_or(0, |member| member.last);
-                // A command such as `ZREMRANGEBYSCORE` is no write to the members that it has not met.
+                // A command such as `ZREMRANGEBYSCORE` does not count as a write to the members that it leaves alone.
                 let changed = if *kind == MemberType::String { self.changed } else { 0 };
                 member.max(self.replaced).max(self.edited).max(changed)
             }
@@ -323,7 +323,7 @@ impl WriteIndex {
         for touch in &write.touches {
             let writes = self.entry(&touch.key, end);
             writes.add(touch, end);
-            // Within one unit the last write counts.
+            // Reset `deleted` on any other write: the writes of one unit share an offset, and the last one counts.
             writes.deleted = if is_deletion { end } else { 0 };
             if write.sets_expiry && !matches!(touch.part, KeyPart::Member(..)) {
                 writes.timed = end;

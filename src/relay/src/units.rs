@@ -132,7 +132,7 @@ impl UnitAssembler {
                 _ => {}
             }
             if !self.is_in_transaction {
-                // Most units have one item, and thousands of them wait in memory.
+                // Avoid spare capacity: most units have one item, and thousands of them wait in memory.
                 self.open.reserve_exact(1);
             }
             self.open.push(item);
@@ -162,7 +162,7 @@ impl UnitAssembler {
                     RelayMark::parse(text).map_or(StreamItem::Emptied, |mark| StreamItem::Mark(Box::new(mark))),
                 );
             }
-            // A keeper restores an evicted mark.
+            // SETNX on a mark is a keeper restoring it after an eviction, not a batch or a client's write.
             [key, _] if is("SETNX") && key.starts_with(MARK_PREFIX.as_bytes()) => return None,
             [key, names @ ..] if key == UNSETTLED_SET_KEY && (is("SADD") || is("SREM")) => {
                 return Some(StreamItem::UnsettledUpdate(names.to_vec()));
@@ -232,7 +232,8 @@ impl UnitAssembler {
                         let is_linked = linked.get(&write.args[1]).is_some_and(|last| *last > end);
                         *expiry = match times[at].1 {
                             KeyExpiry::NEVER => Some(KeyExpiry::NEVER),
-                            // It may be the time of a later value. A missing key is copied instead.
+                            // The expiry time may belong to a later value, so a missing counter is
+                            // copied instead of created.
                             _ if is_linked => (!write.touches[0].counts()).then_some(KeyExpiry::NEVER),
                             time => Some(time),
                         };

@@ -114,7 +114,7 @@ impl Relay {
     /// Unsettles the keys of a write whose result may differ between the sides, regardless of
     /// in-flight writes.
     pub(super) fn follow_links(&mut self, write: &WriteCommand) {
-        // A key that is not filled yet lacks members, and may stay when the decider's is gone.
+        // A key that is not filled yet lacks members, so a removal may delete the decider's key but not the follower's.
         let may_remove = || {
             write
                 .touches
@@ -127,7 +127,7 @@ impl Relay {
         if write.reach == WriteDependency::Own || !write.keys().any(|key| self.unsettled.awaits_copy(key)) {
             return;
         }
-        // Copies at different places would unsettle each other for as long as the keys are written.
+        // Copy linked keys together: copies at different offsets would unsettle each other while the keys are written.
         let first = self.unsettled.stage(&write.touches[0].key);
         if write.keys().any(|key| self.unsettled.stage(key) != first) {
             for key in write.keys() {
@@ -223,8 +223,8 @@ impl Relay {
             }
             match value.as_ref().and_then(|value| WriteCommand::of(value.command(&key)?)) {
                 Some(copy) => {
-                    // A key that a client has just created would miss the EXPIRE that is about to follow. So a
-                    // deletion waits for the next copy, which is made only if the key exists.
+                    // Deleting a key that a client has just created would make its next EXPIRE miss. So probe first,
+                    // and delete with the next copy, which is made only if the key exists.
                     let is_quiet = self.filling() == FillMode::No && !self.flights.has(&key, self.echoed);
                     if self.unsettled.record_absence(&key, copy.is_deletion() && is_quiet) {
                         self.to_follower.push(BatchStep::Probe(key.clone()));
@@ -268,7 +268,8 @@ impl Relay {
         );
         let is_unclear = flying.is_some_and(|writes| writes.linked.max(writes.doubtful) > self.echoed);
         let may_return = applied.is_some_and(|writes| writes.may_return > self.judged);
-        // The decider may make the key before it gets the time, or give it the time that it has here.
+        // The decider may still create an absent key before an in-flight expiry time arrives, or give it the expiry
+        // time that it has on the follower.
         let is_built_on =
             |writes: &KeyWrites| writes.time > self.echoed || writes.value > writes.replaced.max(self.echoed);
         let has_time =
@@ -277,7 +278,7 @@ impl Relay {
         let may_expire = |writes: &KeyWrites| has_time && writes.replaced > self.echoed;
         let lacks_key =
             *value == KeyDump::Absent && flying.is_some_and(|writes| is_built_on(writes) || may_expire(writes));
-        // The replay of a removal would change the times that the follower's unsent writes are to inherit.
+        // Replaying a removal would change the expiry times that the follower's unsent writes must inherit.
         let is_recreated = has_time && self.flights.removals(key, self.echoed).any > self.echoed;
         !is_unclear && !is_recreated && !lacks_key && !may_return && !self.flights.is_spilled()
     }
@@ -291,7 +292,8 @@ impl Relay {
     /// all that the follower had when the relay started.
     pub fn wants_keys(&self) -> bool {
         let has_room = self.unsettled.unfilled() < QUESTIONS_MAX * self.limits.keys_per_request;
-        // Earlier writes of the follower make keys on the decider that the follower may have lost.
+        // Scan only after the follower's earlier writes have reached the decider: they may create keys there
+        // that the follower has lost.
         let has_earlier = self.began_at.is_some_and(|began_at| self.echoed >= began_at);
         let has_room = has_room && self.to_follower.has_room(self.limits.window_bytes);
         self.filling() != FillMode::No && !self.is_scanned && has_earlier && self.may_ask() && has_room

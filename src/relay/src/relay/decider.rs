@@ -55,7 +55,7 @@ impl Relay {
             self.end = Some(RelayExit::Replaced);
         }
         let (end, is_new) = (unit.end, unit.end > self.first[1].applied);
-        // The follower may have got these writes back while it decided.
+        // The follower has lost these writes, but may have received them back while it was the decider.
         let is_lost = |mark: &RelayMark| shared_until(&self.ids[1], &mark.id, mark.applied) < Some(mark.applied);
         if self.straddled.is_some()
             && unit
@@ -71,7 +71,7 @@ impl Relay {
         let is_unjudged = end > self.first[1].conflicts_checked;
         for item in unit.items.into_iter().filter(|_| is_unjudged) {
             match item {
-                // The follower may have lost these writes, or has them in another order.
+                // Another relay sent these writes: the follower may have lost them, or have them in another order.
                 StreamItem::Write(write) if !is_own => write.keys().for_each(|key| self.unsettle(key)),
                 StreamItem::Expiry(key)
                 | StreamItem::AmbiguousDeletion(key, _)
@@ -118,7 +118,8 @@ impl Relay {
         let is_new = end > self.first[1].applied;
         match item {
             StreamItem::Write(write) => self.take_write(&write, None, end),
-            // A key that is not created would never arrive.
+            // Without copies, the write must create a missing key even if its expiry time is unknown, or the key would
+            // never reach the follower.
             StreamItem::PartialWrite(write, _, None) if !self.may_copy => {
                 self.take_write(&write, Some(KeyExpiry::NEVER), end)
             }
@@ -144,7 +145,7 @@ impl Relay {
                 self.unsettle(&key)
             }
             StreamItem::Emptied if self.last_echo.is_some() => self.end = Some(RelayExit::Emptied(RelaySide::Decider)),
-            // It was filled again since, and the follower is from before that.
+            // The decider was emptied and refilled before this relay began, and the follower's data predates that.
             StreamItem::Emptied if is_new => self.begin_filling(),
             StreamItem::Unsupported(name) if is_new => self.count_unfit(&name),
             _ => {}
@@ -165,11 +166,11 @@ impl Relay {
             }
         }
         if end <= self.first[1].applied {
-            // An earlier relay has applied it, and may not have seen the writes that it met.
+            // An earlier relay has applied this write, but may have stopped before it checked for conflicts.
             let is_judged = end <= self.first[1].conflicts_checked || defects::is_on(Mutation::RestartTrustsLastRelay);
             return write.keys().filter(|_| !is_judged).for_each(|key| self.unsettle(key));
         }
-        // Its time may have been read between an INCR and the EXPIRE that follows, which need not be applied.
+        // A counter's expiry time may have been read between an INCR and the next EXPIRE, which may never be applied.
         let first = &write.touches[0];
         let is_doubtful = expiry == Some(KeyExpiry::NEVER) && first.counts() && self.may_copy;
         let has_window = |key| self.flights.had_time(key, self.echoed) || self.flights.has_expiry(key, self.echoed);
@@ -199,8 +200,8 @@ impl Relay {
         let meeting = |touch: &KeyTouch| self.flights.overlap(touch, self.echoed);
         let overlaps = write.touches.iter().map(|touch| (touch, meeting(touch)));
         let conflicts = Vec::from_iter(overlaps.filter(|(_, overlap)| overlap.is_conflict()));
-        // Clients of the follower keep seeing their own writes, and an expired key is not made anew. Other writes are applied: a big
-        // key waits long for its copy.
+        // Withhold a conflicting write that would hide the follower's own writes from its clients, or recreate an
+        // expired key. Apply other writes, because a big key waits a long time for its copy.
         let harms = |touch: &KeyTouch| touch.overwrites() || self.flights.has_expiry(&touch.key, self.echoed);
         let is_applied = |touch: &KeyTouch| {
             meeting(touch) == WriteOverlap::Independent || meeting(touch).is_conflict() && !harms(touch)
@@ -290,7 +291,7 @@ impl Relay {
         if write.touches[0].part == KeyPart::Time {
             return;
         }
-        // A part of it may have been applied, with another key first.
+        // Count the command for every key: the follower may have applied only a part, which starts with another key.
         let mut keys = Vec::from_iter(write.keys());
         keys.dedup();
         let pieces = write.split_by_arg_limit().map_or(0, |pieces| pieces.len());

@@ -56,7 +56,7 @@ impl Relay {
             return false;
         }
         let writes = self.flights.touched.get(&touch.key, since);
-        // Then the probe that is in flight finds the key if it lives on the decider.
+        // If the key has only expired on the follower, the in-flight probe detects whether it lives on the decider.
         let has_only_expired = writes.is_some_and(|writes| writes.expired > writes.written.max(writes.ordered));
         if !has_only_expired || self.flights.is_spilled() {
             self.unsettle_part(touch);
@@ -68,7 +68,7 @@ impl Relay {
     pub(super) fn take_field_expiry(&mut self, key: &Bytes, fields: Vec<Bytes>, end: u64, place: ExpiryPosition) {
         self.unwatch(key);
         let since = self.echoed;
-        // The hash may be gone, and such writes depend on whether it exists.
+        // The hash may have expired with its last field, and order-dependent writes depend on whether it exists.
         let is_ordered = self
             .flights
             .touched
@@ -82,10 +82,10 @@ impl Relay {
             let writes = self.flights.touched.get(key, since);
             let last = writes.map_or(0, |writes| writes.last_to(&touch));
             let is_written = last > since || self.flights.may_have_written(key);
-            // The decider's clock is ahead: a field that is given back again would expire again.
+            // A field that expires right after it was sent back would do so again: the decider's clock is ahead.
             let was_returned =
                 place == ExpiryPosition::Among && last > since && writes.is_some_and(|writes| writes.returned == last);
-            // It may have a time that the decider has replaced.
+            // A field that awaits its copy may still have an expiry time that the decider has replaced.
             let is_stale = !is_written && self.unsettled.awaits_copy(key) && !self.unsettled.is_big(key);
             if self.filling() != FillMode::No || was_returned || is_stale {
                 self.unsettle_part(&touch);
@@ -116,7 +116,7 @@ impl Relay {
         });
         let is_replaced =
             place == ExpiryPosition::Before && self.flights.overlap(&whole, since) == WriteOverlap::Covered;
-        // The decider's clock is ahead: a key that is given back again would expire again.
+        // A key that expires right after it was sent back would do so again: the decider's clock is ahead.
         let was_returned =
             place == ExpiryPosition::Among && writes.is_some_and(|writes| writes.returned == last && last > since);
         let step = match (last > since || is_spilled, self.filling()) {
@@ -128,7 +128,7 @@ impl Relay {
             (true, _) if was_returned => return self.unsettle(key),
             (true, _) => Some(BatchStep::SendBack(key.clone(), end)),
             (false, _) if self.unsettled.is_big(key) => Some(BatchStep::Run(WriteCommand::deletion(key.clone()).args)),
-            // It may have a time that the decider has replaced.
+            // Leave the expiry to the pending copy: the follower's key may have a time that the decider has replaced.
             (false, _) if self.unsettled.awaits_copy(key) => {
                 self.expect_return(key, end);
                 self.applied.entry(key, end).held_expiry = end;
@@ -152,10 +152,10 @@ impl Relay {
     pub fn send_back(&mut self, keys: &[Bytes]) {
         for key in keys {
             self.to_follower.push(BatchStep::SendBack(key.clone(), self.handled));
-            // An earlier batch may name the byte that was handled last.
+            // Use the next offset: an earlier batch may already cover `handled`, and would confirm this step too soon.
             self.expect_return(key, self.handled + 1);
         }
-        // The decider's stream must pass that byte before the keys can be copied.
+        // Make a batch to the decider due now: its stream must pass that offset before the keys can be copied.
         self.to_decider.sent_ms = 0;
     }
 
@@ -169,7 +169,7 @@ impl Relay {
         if held > self.judged {
             self.applied.entry(key, held).held_expiry = 0;
             self.to_follower.push(BatchStep::Expire(key.clone(), held));
-            // An earlier batch may name the byte that was handled last.
+            // Use the next offset: an earlier batch may already cover `handled`, and would confirm this step too soon.
             self.expect_return(key, self.handled + 1);
         }
     }

@@ -71,7 +71,8 @@ impl Relay {
             return None;
         }
         let (key, kind) = self.unsettled.begin_scan()?;
-        // The decider does not have these yet, and the follower may have lost them to a flush or a copy.
+        // Scans can miss in-flight members: the decider does not have them yet, and a flush or a copy may have
+        // removed them from the follower.
         let in_flight = self.flights.touched.get(&key, self.echoed).into_iter();
         let names = in_flight.flat_map(|writes| writes.member_names(self.echoed));
         self.unsettled
@@ -132,7 +133,7 @@ impl Relay {
         {
             return self.unsettled.on_members_copied(key, Some(names), end);
         }
-        // A removal by score is not replayed, because it would also meet other members.
+        // Apply an in-flight removal by score to the copied members here: a replay would also hit other members.
         let is_swept = |its: &MemberValue| {
             kind == MemberType::SortedSet
                 && flying.is_some_and(|writes| writes.may_remove_score(Score::parse(&its.value), since))

@@ -60,7 +60,7 @@ impl UnitClassifier {
             shared.is_some(),
             shared.is_none_or(|(shared, applied)| shared == Some(applied)),
         );
-        // Of an unknown history nothing is sent again: the decider may have it.
+        // Never resend a batch from an unknown history: the decider may already have its writes.
         let mut is_lost = !is_kept && shared.is_some_and(|(shared, _)| shared.is_some());
         self.seen = shared.and_then(|(shared, _)| shared).unwrap_or(before);
         let (mut doubted, mut own) = (Vec::new(), None);
@@ -132,7 +132,7 @@ impl Relay {
         self.now_ms = now_ms;
         let mark = unit.mark().map(|mark| (mark.stamp, mark.applied, mark.filling));
         self.look_through(&unit);
-        // A reader that was behind a moment ago still is.
+        // Backdate the write by the lag at the last note: a reader that was behind a moment ago still is.
         let (lag_ms, seen_ms) = self.scout_lag;
         let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
         let ClassifiedUnit {
@@ -224,7 +224,7 @@ impl Relay {
 
     fn take_lost_batch(&mut self, flight: &InFlightUnit, behind: u64, was_filling: bool) {
         if was_filling {
-            // Keys that the decider had deleted were not copied, and it has them again.
+            // Restart the fill: it skipped keys that the decider had deleted, and has again after losing those writes.
             self.begin_filling();
         }
         if behind < flight.seen && !defects::is_on(Mutation::PartOfBatchSentAgain) {
@@ -274,7 +274,8 @@ impl Relay {
             }
             OutgoingItem::Expiry(key, _) => {
                 self.unwatch(key);
-                // With a new time it lives on the decider. The probe would tell too late to hold a hand-over back.
+                // The key still lives on the decider if that gave it a new expiry time. Unsettle it now: the probe
+                // would report the difference too late to block a hand-over.
                 let may_differ = self
                     .applied
                     .get(key, self.judged)

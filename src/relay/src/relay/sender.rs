@@ -126,7 +126,7 @@ impl Relay {
         }
         let pause_ms = if self.needs_echoes() { PROBE_MS } else { HEARTBEAT_MS };
         let is_due = self.now_ms.abs_diff(self.to_decider.sent_ms) >= pause_ms;
-        // Writes that were dropped are in flight until a batch has come back, too.
+        // Flush even without steps: dropped writes count as in flight until a batch that covers them is echoed.
         let has_flights = self.flights.has_between(self.to_decider.mark.applied, self.sent);
         let is_first = self
             .began_at
@@ -167,7 +167,7 @@ impl Relay {
         let mut keys = BTreeSet::new();
         for item in flight.items.iter().filter(|_| flight.items.len() > 1) {
             let (write, origin) = match item {
-                // A batch that the decider has lost holds many transactions.
+                // Skip a batch that the decider has lost: it holds many transactions, which must not lose as one.
                 OutgoingItem::Write(write, origin) if *origin != WriteOrigin::FormerDecider => (write, origin),
                 _ => continue,
             };
@@ -244,7 +244,7 @@ impl Relay {
             let (held_ms, seen) = (self.held_since_ms(flight, item), flight.seen);
             match item {
                 OutgoingItem::Write(write, WriteOrigin::FormerDecider) if self.has_kept(flight, write) => {}
-                // The probe or the conflict that follows settles the key.
+                // Drop the outdated increment: the probe or the conflict that follows settles the key.
                 OutgoingItem::Write(write, _) if self.is_outdated_count(write, WriteContext { end, seen, held_ms }) => {
                     self.forbid_replay(&write.args[1], end)
                 }
@@ -271,7 +271,7 @@ impl Relay {
                     self.to_decider
                         .push(BatchStep::Fields(FieldStep::Probe, key.clone(), fields.clone()));
                 }
-                // As an expiry it must not remove what the decider has written meanwhile.
+                // A deletion without a note may be an expiry, which must not remove what the decider wrote meanwhile.
                 OutgoingItem::Unnoted(key) if self.rivals.get(key, seen).is_some() => self.unsettle(key),
                 OutgoingItem::Unnoted(key) => self.send_write(
                     &WriteCommand::deletion(key.clone()),
@@ -357,7 +357,7 @@ impl Relay {
         let had_time = || self.flights.had_time(key, self.echoed);
         let time = self.times.after(key, end);
         match time {
-            // The other key would get a time that this one did not have then.
+            // A key derived from this one would inherit an expiry time that this one did not have at that point.
             _ if self.flights.is_linked_from(key, end) => {
                 let expires =
                     had_time() || removals.timed_out > end || time.is_some_and(|time| time != KeyExpiry::NEVER);
@@ -367,10 +367,11 @@ impl Relay {
                     KeyExpiry::NEVER
                 }
             }
-            // A deletion that follows may lose against a newer write, and a counter would stay for ever.
+            // Do not create the key: its later deletion may lose against a newer write, and a
+            // counter would never expire.
             _ if removals.timed_out > end || counts && removals.any > end => KeyExpiry::MISSING,
             Some(time) => time,
-            // It is gone without a note. After a flush, only a counter that is known to expire is given up.
+            // The key is gone without a note, so drop a counter; after a flush, only one that is known to expire.
             None if counts && (self.emptied_at < end || had_time()) => KeyExpiry::MISSING,
             None => KeyExpiry::NEVER,
         }
@@ -378,7 +379,8 @@ impl Relay {
 
     fn pass_to_decider(&mut self, write: &WriteCommand, end: u64) {
         let expiry = write.is_partial().then(|| self.inherited_expiry(write, end));
-        // A copy may have replayed it on the follower. After an expiry, the probe finds that out.
+        // The write will not create the key on the decider, but a copy may have replayed it on the follower. After an
+        // expiry the probe detects that difference; otherwise unsettle the key here.
         if expiry == Some(KeyExpiry::MISSING) && self.flights.removals(&write.args[1], end).timed_out <= end {
             self.drop_write(&write.args[1], end);
         }
@@ -393,7 +395,7 @@ impl Relay {
     pub(super) fn decider_wrote_ms(&self, byte: u64) -> u64 {
         let by_echo = match self.last_echo {
             Some((sent_ms, place)) if byte > place => sent_ms,
-            // An earlier write would have its note by now.
+            // No note covers this offset yet, so the write is recent: an older one would have its note by now.
             Some((sent_ms, _)) if self.decider_times.latest_ms(byte).is_none() => {
                 sent_ms.saturating_sub(2 * NOTE_INTERVAL_MS)
             }

@@ -284,7 +284,7 @@ impl UnsettledKeys {
         self.unfilled.remove(&key);
         self.repairs.remove(&key);
         self.ordered.remove(&key);
-        // A small key that both sides write may never be settled.
+        // Drop a small key's big-copy attempts now: while both sides write the key, it may never be settled.
         if self.big.remove(&key).is_none() {
             self.tries.remove(&key);
         }
@@ -318,7 +318,7 @@ impl UnsettledKeys {
                 self.stages.remove(&key);
                 self.probed.remove(&key);
                 self.tries.remove(&key);
-                // A name that was never stored needs no removal.
+                // If the key's SADD is still pending, cancel it instead of sending an SREM.
                 if self.news.remove(&key).is_none() {
                     self.news.insert(key, false);
                 }
