@@ -30,7 +30,7 @@ fn securing(fault: &TlsError) -> LinkError {
 
 /// Converts an error of an established connection.
 pub(super) fn connected(error: &io::Error) -> LinkError {
-    // By TLS 1.3 a server refuses a certificate after the handshake.
+    // With TLS 1.3, a server rejects a client certificate only after the client has finished its handshake.
     if let Some(fault) = TlsError::from_io_error(error) {
         return securing(fault);
     }

@@ -26,8 +26,8 @@ pub(super) async fn handshake(
     connection_name: &str,
     leader: &LeaderConnectionName,
 ) -> Result<InstanceInfo, OrderError> {
-    // A borrowed connection is older than those that this leader has abandoned. It gets its name after CLIENT LIST, so
-    // that it is not taken for one of them.
+    // A borrowed connection may be older than those that this leader has abandoned. Name it only after CLIENT LIST, so
+    // that it is not mistaken for one of them and closed.
     let is_named_in_list = origin == Origin::Opened;
     if is_named_in_list {
         link.queue(&set_name(connection_name));
@@ -47,7 +47,7 @@ pub(super) async fn handshake(
     if stale.is_empty() {
         return info_from(info);
     }
-    // An order may arrive on a stale connection until that is closed, so INFO is read again.
+    // Read INFO again after the kills: a delayed order can arrive on a stale connection until that is closed.
     let kill = |id: &u64| request(["CLIENT", "KILL", "ID", &id.to_string()]);
     let requests: Vec<_> = stale.iter().map(kill).chain([request(["INFO"])]).collect();
     info_from(exchange(link, &requests).await?.pop_back())

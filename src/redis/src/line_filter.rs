@@ -98,7 +98,7 @@ impl LineFilter {
     fn shorten(&mut self) {
         if self.line.len() > LINE_BYTES_MAX {
             let end = self.line[..LINE_BYTES_MAX].iter().rposition(|byte| *byte == b' ');
-            // One byte longer than allowed, so that the next bytes of the line are cut as well.
+            // Pad to one byte over the limit, so that later bytes of this line are cut off as well.
             self.line.truncate(end.unwrap_or(0));
             self.line.resize(LINE_BYTES_MAX + 1, b' ');
         }

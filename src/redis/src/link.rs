@@ -333,7 +333,7 @@ impl Link {
         replid: &str,
         first: &str,
     ) -> Result<(String, Stream, BytesMut), LinkError> {
-        // The reply to the login comes before: the bytes behind that of PSYNC are no replies.
+        // Read all earlier replies first, including the login's: the bytes after PSYNC's reply line are not replies.
         self.exchange(preparing, &mut VecDeque::new()).await?;
         let request = request(["PSYNC", replid, first]);
         encode(&request, &self.renamed, &mut self.output);

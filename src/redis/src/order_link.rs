@@ -92,8 +92,8 @@ impl<T: Transport> OrderLink<T> {
             target: "cfgserver::order", address = %name.instance, clients,
             "CLIENT LIST takes too long, stale leader connections stay open"
         );
-        // The name is set only now: the other connection may still receive the list, and would take this one for its
-        // own.
+        // Set the name only now: the other connection may still receive its list, and would
+        // mistake this one for itself.
         let info = handshake_without_list(&mut link, &name.to_string()).await?;
         Ok(Some(Self::new(link, Origin::Opened, transport, name, info)))
     }

@@ -90,7 +90,7 @@ impl OrderPipeline {
                 Some(result) => verdict(result),
                 None => OrderPipelineOutcome::Refused("transaction without results".to_owned()),
             },
-            // The command itself was refused: leaving the other parts out would not help.
+            // If the decisive command itself was refused, a retry without the other parts would not help.
             _ if is_refusal(answer) || !self.is_transaction => verdict(answer),
             _ => self.retry(decisive, answers),
         }

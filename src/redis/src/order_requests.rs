@@ -24,14 +24,15 @@ impl OrderRequests for Order {
             parts.push(request(["FAILOVER", "ABORT"]));
         }
         if let Self::Yield { ms, .. } = self {
-            // FAILOVER itself ends its pause when it is done. Clients are still connected to the old primary then, so a
-            // pause of its own has to hold their writes back for longer.
+            // FAILOVER ends its own pause when it completes, while clients are still connected to the old primary. A
+            // separate CLIENT PAUSE blocks their writes for longer.
             parts.push(request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]));
         }
         if let Self::ReplicaOf { primary, .. } = self
             && InstanceInfo::is_detached_from_reads(*primary)
         {
-            // What it follows then says what it had before. In one transaction, a leader that dies leaves either both or neither.
+            // The dummy primary's address records that stale reads were enabled. Change both in one transaction, so
+            // that a leader that dies leaves either both changes or neither.
             parts.push(request(["CONFIG", "SET", InstanceInfo::STALE_READS, "no"]));
         }
         if *self == Self::TakeBack {
@@ -302,7 +303,7 @@ mod tests {
         );
         let refused = requests.outcome(&[error("ERR none"), error("ERR x")]);
         assert_eq!(refused, OrderPipelineOutcome::Refused("ERR x".to_owned()));
-        // It became full while the transaction was queued, and one part is forbidden.
+        // The instance ran out of memory while the transaction was queued, and one command is denied.
         let answers = [
             RedisReply::OK,
             queued(),

@@ -34,7 +34,7 @@ pub async fn check_access(
 }
 
 async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec<RequiredCommand>>, LinkError> {
-    // The other commands are sent after this reply: without a transaction they would be executed.
+    // Wait for MULTI's reply first: without a transaction, Redis would execute the probed commands.
     let opened = link.call(&[words(RequiredCommand::MULTI)], limit).await?;
     match opened.first() {
         Some(RedisReply::Simple(text)) if text == "OK" => {}
@@ -49,7 +49,7 @@ async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec
         match answer {
             RedisReply::Error(text) if permission == RequiredCommand::FAILOVER && is_unknown(text) => {}
             RedisReply::Error(text) if is_refusal(text) => refused.push(permission),
-            // A full instance says so of commands that the user may use.
+            // Redis checks permissions before memory, so an OOM error means that the user may run the command.
             _ if is_oom_error(answer) => {}
             RedisReply::Error(_) => return Ok(None),
             _ => {}

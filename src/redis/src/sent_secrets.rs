@@ -53,7 +53,7 @@ impl SentSecrets {
         for (at, word) in request.iter().enumerate() {
             let behind = request.get(at + 1..).unwrap_or_default();
             match &word[..] {
-                // The name of a user may stand before the password.
+                // AUTH takes an optional user name before the password.
                 name if name.eq_ignore_ascii_case(b"auth") => {
                     if let Some(password) = behind.get(1).or(behind.first()) {
                         self.add(password);
@@ -95,7 +95,7 @@ impl SentSecrets {
         let mut rest = rest.to_owned();
         for secret in &self.0 {
             rest = without(&rest, secret);
-            // As another program writes it between quotes.
+            // Also redact the escaped form, which appears when another program quotes the password.
             let escaped = secret.escape_debug().to_string();
             if escaped != **secret {
                 rest = without(&rest, &escaped);

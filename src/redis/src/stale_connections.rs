@@ -22,7 +22,7 @@ pub fn stale_leader_connections(list: &RedisReply, own: &LeaderConnectionName, h
     let RedisReply::Bulk(text) = list else {
         return Vec::new();
     };
-    // Until the first order, the nodes of others are not disturbed.
+    // Until this cluster has sent its first order, leave the connections of other clusters' nodes alone.
     let leaves_others = !own.cluster.side.acts && !OtherClusterNodes::from_client_list(text, &own.cluster).is_empty();
     if !own.cluster.may_close || leaves_others {
         return Vec::new();
@@ -46,7 +46,7 @@ pub fn stale_leader_connections(list: &RedisReply, own: &LeaderConnectionName, h
             ConnectionOrigin::Later => return false,
             ConnectionOrigin::Own | ConnectionOrigin::Other => {}
         }
-        // This leader has two connections to an instance that it knows by two addresses.
+        // Spare this leader's other connection: it has two to an instance that it knows by two addresses.
         let of_this_leader = link.node() == own.node_part();
         *term < own.term || (*term == own.term && !of_this_leader)
     };

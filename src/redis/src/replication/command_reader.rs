@@ -10,7 +10,7 @@ const COMMAND: RequestLimits = RequestLimits {
     elements_max: 1 << 20,
     line_bytes_max: 64,
     request_bytes_max: 128 << 20,
-    // A byte that belongs to no command would shift all offsets behind it.
+    // Reject inline commands: a stray byte must be an error, or it would shift all later offsets.
     allow_inline: false,
 };
 

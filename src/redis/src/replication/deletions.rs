@@ -122,7 +122,7 @@ fn judge(seen: KeyOnPrimary, since: Option<Option<KeyActivity>>) -> DeletionCaus
     match (seen, since) {
         (KeyOnPrimary::Missing, _) => DeletionCause::Expiry,
         (KeyOnPrimary::NeverExpires, _) | (KeyOnPrimary::There, Some(None)) => DeletionCause::Client,
-        // It was deleted there as well, before others wrote it again.
+        // The primary deleted the key too before it was written again, so both deletions count as its expiry.
         (_, Some(Some(since))) if since.was_deleted_first => DeletionCause::Expiry,
         (KeyOnPrimary::Hidden, Some(Some(since))) if since.was_deleted_last => DeletionCause::Expiry,
         _ => DeletionCause::Unclear,
@@ -170,7 +170,7 @@ fn time_to_live(key: &DeletedKey) -> Vec<Bytes> {
 fn read(reply: &Reply) -> KeyOnPrimary {
     match reply {
         Reply::Array(fields) => fields.first().map_or(KeyOnPrimary::Missing, read),
-        // Its clock may be a little behind.
+        // A key that is about to expire counts as missing: the primary's clock may be slightly behind.
         Reply::Integer(ms) if *ms == -2 || (0..CLOCK_SKEW_MS as i64).contains(ms) => KeyOnPrimary::Missing,
         Reply::Integer(_) => KeyOnPrimary::There,
         Reply::Null | Reply::NullArray => KeyOnPrimary::Missing,
@@ -190,9 +190,9 @@ async fn touched(
     if history.last < fork.first {
         return Ok(Some(ByKey::default()));
     }
-    // Offsets of another history mean nothing here.
+    // The fork's offset is meaningful only if the primary's history descends from the fork.
     let is_kept = history.descends_from(fork) && history.keeps(fork.first, MARGIN_BYTES);
-    // The reader would count as a replica.
+    // Do not read with `min-replicas-to-write` set: the reader would count as a replica and let writes through.
     if !is_kept || history.needs_replicas || history.last - fork.first > STREAM_BYTES_MAX {
         return Ok(None);
     }
@@ -200,12 +200,12 @@ async fn touched(
         replid: history.replid.as_str().into(),
         first: fork.first,
     };
-    // A new primary begins with SELECT.
+    // No initial database is needed: a new primary begins its stream with SELECT.
     let mut part = BacklogRange::begin(link, &here, history.last, None).await?;
     let mut touched: ByKey<KeyActivity> = ByKey::default();
     while let Some(command) = part.next().await? {
         if matches!(CommandEffect::of(&command.args), CommandEffect::Write(keys) if keys.is_empty()) {
-            // All keys of a database.
+            // A write without keys, such as FLUSHDB, may have touched every key.
             return Ok(None);
         }
         let changes = key_changes(&command.args);

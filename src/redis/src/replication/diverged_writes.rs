@@ -64,7 +64,7 @@ pub async fn read_diverged_writes(
     let fork = &leaver.fork;
     let mut link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
     let history = BacklogInfo::read(&mut link).await?;
-    // Without a backlog, Redis does not count what clients write: the offset stays behind the fork.
+    // Without a backlog, Redis does not advance its offset, so the check below would report no writes.
     let oldest = history.backlog.ok_or(DivergedWritesError::NoBacklog)?;
     if history.last < fork.first {
         return Ok(LossCount::default());
@@ -73,7 +73,7 @@ pub async fn read_diverged_writes(
         let missing = oldest - fork.first;
         return Err(DivergedWritesError::BacklogTooShort { missing });
     }
-    // Mostly there is nothing but signs of life, and clients wait for the instance.
+    // Look for a write before the costly passes: usually there are only PINGs, and clients are paused meanwhile.
     let mut part = BacklogRange::begin(link, fork, history.last, None).await?;
     loop {
         match part.next().await? {
@@ -146,7 +146,7 @@ impl BacklogRange {
 }
 
 async fn hand_on(saved: &mut Option<mpsc::Sender<Bytes>>, part: Bytes) {
-    // Whoever saves them may have failed: they are counted all the same.
+    // If the task that saves the writes has failed, stop sending them but keep counting.
     if let Some(sender) = saved
         && sender.send(part).await.is_err()
     {

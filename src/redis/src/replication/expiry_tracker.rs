@@ -135,7 +135,7 @@ impl ExpiryTracker {
     pub fn observe(&mut self, command: &StreamCommand) -> DeletionCause {
         let database = command.database;
         match command.args.as_slice() {
-            // An instance writes its own commands in capitals, and each key alone.
+            // Redis replicates an expiry in uppercase and with a single key, so any other deletion is a client's.
             [name, key] if matches!(&**name, b"DEL" | b"UNLINK") => self.delete(database, key, None),
             [name, key, fields @ ..] if &**name == b"HDEL" => {
                 let deletions: Vec<DeletionCause> = fields
@@ -145,7 +145,8 @@ impl ExpiryTracker {
                 let all = [DeletionCause::Client, DeletionCause::Unclear];
                 let deletion = all.into_iter().find(|one| deletions.contains(one));
                 if deletion != Some(DeletionCause::Client) {
-                    // Valkey goes on with the key when its last field is gone.
+                    // Valkey also deletes a hash whose last field expired. Forget the key, so that this deletion is
+                    // not attributed to a client.
                     self.keys.remove(&hash_of(database, key, None));
                 }
                 deletion.unwrap_or(DeletionCause::Expiry)
@@ -194,7 +195,7 @@ impl ExpiryTracker {
             None => (self.answer(hash, by_client), TrackedKeyState::Asked),
         };
         if self.known.is_none() && after == TrackedKeyState::Asked && self.questions.len() < LOOKUP_KEYS_MAX {
-            // Slices of the stream would keep all of it in memory.
+            // Copy the names: slices would keep the stream's buffers in memory.
             let copy = |word: &Bytes| Bytes::copy_from_slice(word);
             let (key, field) = (copy(key), field.map(copy));
             self.questions.push(DeletedKey { database, key, field });

@@ -92,7 +92,7 @@ impl FullSyncLink {
     ) -> Result<Self, ResyncError> {
         let mut preparing = vec![request(["PING"])];
         preparing.extend(version.map(|version| request(["REPLCONF", "version", version])));
-        // Others would change how the copy comes.
+        // Pass on only the `eof` capability: others would change how the RDB is transferred.
         let known = capabilities.filter(|name| *name == MARKED);
         preparing.extend(known.take(1).map(|name| request(["REPLCONF", "capa", name])));
         let (reply, stream, input) = link.resync(&preparing, "?", "-1").await?;
@@ -141,13 +141,13 @@ impl FullSyncLink {
             None | Some(RdbFraming::Length(0)) => Ok(None),
             Some(RdbFraming::Length(left)) => {
                 let mut bytes = receive(&self.stream, &mut self.input).await?;
-                // The stream comes behind the copy.
+                // Discard the bytes after the RDB: they are the start of the replication stream.
                 bytes.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
                 *left -= bytes.len() as u64;
                 Ok(Some(bytes))
             }
             Some(RdbFraming::Mark(mark)) => {
-                // So many bytes stay here that the mark is never cut in two.
+                // Hold back one marker's length of bytes, so that the marker is never split between chunks.
                 while self.input.len() <= mark.len() {
                     if self.input == *mark {
                         self.end = None;

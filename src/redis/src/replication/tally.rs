@@ -121,7 +121,7 @@ impl WriteTally {
 /// command.
 pub fn last_selected_database(bytes: &[u8]) -> Option<u32> {
     let begins = (0..bytes.len()).filter(|at| bytes[*at] == b'*' && (*at == 0 || bytes[at - 1] == b'\n'));
-    // What looks like a command within a value does not lead to the end of the bytes.
+    // Try several starts: a value can look like a command, but parsing from it does not reach the end of the bytes.
     for begin in begins.take(16) {
         let (mut input, mut reader) = (BytesMut::from(&bytes[begin..]), CommandReader::new(0, None));
         while let Ok(Some(command)) = reader.read(&mut input) {
@@ -176,7 +176,7 @@ mod tests {
         let (count, saved) = tally(&["SELECT 3", "MULTI", "SET a 1", "SELECT 4", "SET b 1"]);
         let expected = ["SELECT 3", "MULTI", "SET a 1", "SELECT 4", "SET b 1", "EXEC"];
         assert_eq!((count.writes, saved), (2, stream(&expected).into()));
-        // The end of one, and one of which nothing is left.
+        // Neither an EXEC without its MULTI nor a transaction with no writes left is saved.
         let (_, saved) = tally(&["SET a 1", "EXEC", "MULTI", "DEL b", "EXEC", "SET c 1"]);
         assert_eq!(saved, stream(&["SET a 1", "SET c 1"]));
     }
