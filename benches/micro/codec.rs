@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use bytes::BytesMut;
-use cfgserver_failover::detection::parse_info;
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::{
     Protocol, Reply, ReplyDecoder, ReplyLimits, RequestDecoder, RequestLimits, encode, encode_request,
 };

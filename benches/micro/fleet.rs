@@ -5,8 +5,9 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use cfgserver_api::view::{Clients, LocalKnowledge};
-use cfgserver_failover::detection::{Tally, parse_info};
+use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{Action, PlannerInput, PlannerState, plan};
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::{
     Address, ClockReading, Group, GroupId, GroupName, Instant, LinkState, MyId, Node, NodeId, Sighting, Sightings,
     Timestamp, Verdict,

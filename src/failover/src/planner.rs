@@ -60,7 +60,7 @@ pub use candidates::release::{needs_upgrade, rdb_incompatibility, stranded_repli
 pub use candidates::selection::{Selection, SelectionPurpose, has_candidate, promotion_blocker, select};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{FailoverStage, Instant};
-pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys, missing_keys_by_history};
+pub use data::missing_keys::{missing_keys, missing_keys_by_history};
 pub use diverged_writes::{DivergedWrites, diverged_writes, effective_fork, is_passed_on, surplus_report};
 pub use durability::fencing::LEASE_MS;
 pub use durability::restored::member_that_may_have_gone_on;

@@ -18,7 +18,6 @@ mod balance;
 mod checked_change;
 mod context;
 mod drain;
-mod error;
 mod fence;
 mod fleet;
 mod former_clients;
@@ -47,7 +46,6 @@ use std::time::Duration;
 
 use cfgserver_model::{Author, RequestedBy};
 pub use context::{FormerClients, InFlightGuard, LeaderContext, LeaderObservations};
-pub use error::{LinkError, OrderError};
 pub use fence::Fence;
 pub use fleet::apply_fleet;
 pub use former_clients::poll_former_clients;

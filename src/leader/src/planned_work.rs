@@ -42,7 +42,7 @@ pub use regions::{
     StayingGroups, SwitchPlan, SwitchRequest, TakeoverPlan, TakeoverRequest, check_switch, check_takeover,
 };
 use serde::{Deserialize, Serialize};
-pub use settings::{InstanceSettings, setting_value};
+pub use settings::InstanceSettings;
 pub use shards::ClusterRow;
 pub use split::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, SplitPhase, SplitRow, key_fate, may_delete};
 pub use waits::{WaitReason, group_wait_reason, wait_reason};

@@ -2,6 +2,7 @@
 //! top level, and these modules:
 //!
 //! - [`resp`]: the RESP codec
+//! - [`replies`]: what Redis instances reply, parsed
 //! - [`ring`], [`pools`]: how proxies map keys to servers, and the topology document that they get
 //! - [`settings`], [`runtime_settings`], [`redis_settings`]: settings of groups, of one node, and of Redis
 //!   instances
@@ -25,6 +26,7 @@ pub mod locks;
 pub mod pools;
 pub mod redis_settings;
 pub mod release;
+pub mod replies;
 pub mod resp;
 pub mod ring;
 pub mod runtime_settings;
@@ -61,6 +63,7 @@ mod logins;
 mod lost_writes;
 mod members;
 mod membership;
+mod missing_keys;
 mod network;
 mod node;
 mod ordering;
@@ -125,6 +128,7 @@ pub use logins::InstanceUsers;
 pub use lost_writes::{Fork, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, WriteLoss};
 pub use members::GroupMembers;
 pub use membership::{FormerMember, JoiningInstance, Membership};
+pub use missing_keys::{MissingKeys, ORDINARY_PART, has_dropped_keys};
 pub use network::{Network, NetworkError, Networks};
 pub use node::{Node, NodeRole};
 pub use ordering::{CollectMap, OrderBy};

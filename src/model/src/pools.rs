@@ -12,6 +12,7 @@ mod lazy;
 mod name;
 mod pool;
 mod readable;
+mod relay_needs;
 mod split;
 mod topology;
 
@@ -23,5 +24,8 @@ pub use lazy::Lazy;
 pub use name::{PoolName, PoolNameError, ServerName, ServerNameError};
 pub use pool::{KeyOwner, Pool, PoolConfig, PoolConfigError, PoolServer, ReadRules};
 pub use readable::ReadReplicaSet;
+pub use relay_needs::{
+    MARK_PREFIX, PERMISSIONS_SCRIPT, UNSETTLED_SET_KEY, has_expired_events, is_relay_key, with_key_events,
+};
 pub use split::{Split, SplitStage};
 pub use topology::{JoinedPoolRouting, ReadReplica, RegionNetworks, Topology, TopologyReads, TopologyServer};

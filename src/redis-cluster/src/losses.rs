@@ -1,7 +1,7 @@
 //! Detects lost keys: a primary that restarted with fewer, and a replica that has dropped some.
 
-use cfgserver_failover::planner::{MissingKeys, missing_keys_by_history};
-use cfgserver_model::{ClusterWork, DurationMs, ObservedClusterNode, RedisClusterSnapshot, ShardLoss};
+use cfgserver_failover::planner::missing_keys_by_history;
+use cfgserver_model::{ClusterWork, DurationMs, MissingKeys, ObservedClusterNode, RedisClusterSnapshot, ShardLoss};
 use cfgserver_state::CLUSTER_REPAIRS_LEVEL;
 
 use super::ClusterInput;

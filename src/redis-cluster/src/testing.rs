@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cfgserver_failover::detection::parse_info;
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::{
     Address, ClockReading, ClusterInfo, ClusterNodeId, ClusterNodeReport, ClusterSettings, ClusterView, ClusterWork,
     DurationMs, FailureFlag, GroupId, InstanceInfo, Instant, KnownNode, NodeLine, NodeReplacement, PlannedWorkMode,

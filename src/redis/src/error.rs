@@ -4,7 +4,7 @@ use std::io;
 
 use cfgserver_io::net;
 use cfgserver_io::tls::{TlsError, TlsErrorKind};
-pub use cfgserver_leader::conversations::{LinkError, OrderError};
+use cfgserver_model::replies::LinkError;
 
 pub(super) fn connecting(error: &io::Error) -> LinkError {
     if let Some(fault) = TlsError::from_io_error(error) {

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{is_maxclients_error, parse_info, with_rename_hint};
 use cfgserver_model::InstanceInfo;
+use cfgserver_model::replies::{OrderError, is_maxclients_error, parse_info, with_rename_hint};
 use cfgserver_model::resp::{Reply, request};
 
 use crate::stale_connections::{may_be_a_leaders, others_in, stale_leader_connections};
 use crate::transport::{Pipeline, exchange};
-use crate::{LeaderConnectionName, LinkError, OrderError};
+use crate::{LeaderConnectionName, LinkError};
 
 /// Whether a connection was opened by the leader, or borrowed from the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

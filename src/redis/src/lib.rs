@@ -32,8 +32,8 @@ mod subscription;
 mod transport;
 
 pub use cfgserver_failover::planner::Order;
+pub use cfgserver_model::replies::LinkError;
 pub use connection_lender::{ConnectionLender, LinkGuard, exclusive_link};
-pub use error::{LinkError, OrderError};
 pub use link::{InstanceTarget, Link, RedisReply, auth_error, auth_request, request};
 pub use order::LeaderConnectionName;
 pub use order_link::{OrderLink, find_other_clusters};

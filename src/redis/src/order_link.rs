@@ -6,6 +6,7 @@ use std::time::Duration;
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{InstanceConnection, MayWrite, OrderConnection, Request};
 use cfgserver_leader::leadership::OtherClusterNodes;
+use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{InstanceInfo, OwnCluster, Role, RunId};
 use futures_util::future::BoxFuture;
@@ -15,7 +16,7 @@ use crate::connecting_replicas::{may_hit_replicas, wait_for_replicas};
 use crate::handshake::{Origin, handshake, handshake_without_list, info_from, pending_replies};
 use crate::stale_connections::{may_be_a_leaders, others_in};
 use crate::transport::{Pipeline, Transport, call, exchange, with_timeout};
-use crate::{InstanceTarget, LeaderConnectionName, LinkError, OrderError, OrderPipelineOutcome, OrderRequests};
+use crate::{InstanceTarget, LeaderConnectionName, LinkError, OrderPipelineOutcome, OrderRequests};
 
 /// After this time the order is sent without a search for stale connections, if the instance has many clients.
 const CLIENT_LIST_TIMEOUT: Duration = Duration::from_millis(500);

@@ -2,7 +2,7 @@
 //! `order_requests` builds the pipeline for each order.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{is_oom_error, with_rename_hint};
+use cfgserver_model::replies::{is_oom_error, with_rename_hint};
 
 use crate::RedisReply;
 use crate::link::request;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::is_oom_error;
+use cfgserver_model::replies::is_oom_error;
 use cfgserver_model::{InstanceAccess, InstanceUsers, RequiredCommand};
 
 use crate::{InstanceTarget, Link, LinkError, RedisReply, request};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cfgserver_leader::conversations::{OrderError, QueryConnection, Request};
+use cfgserver_leader::conversations::{QueryConnection, Request};
+use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::{Reply, request};
 use futures_util::future::BoxFuture;
 

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use cfgserver_leader::conversations::{InstanceConnection, MayWrite, Request};
 use cfgserver_model::InstanceInfo;
+use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
 use futures_util::future::BoxFuture;
 
 use crate::handshake::{Origin, handshake, handshake_without_list};
 use crate::transport::{Transport, call, with_timeout};
-use crate::{InstanceTarget, LeaderConnectionName, LinkError, OrderError};
+use crate::{InstanceTarget, LeaderConnectionName, LinkError};
 
 /// A connection on which a leader changes settings or keys. It has a name by which later leaders find and close it: a delayed change
 /// could otherwise take effect after theirs.

@@ -6,10 +6,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
 use futures_util::future::{Either, select};
 
-use crate::{InstanceTarget, Link, LinkError, LinkGuard, OrderError, exclusive_link};
+use crate::{InstanceTarget, Link, LinkError, LinkGuard, exclusive_link};
 
 /// Callers have shorter timeouts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -35,9 +35,6 @@ pub const COUNT_BIG_KEYS_SCRIPT: &str = concat!(
 /// Lua script that computes key digests. Equal values have equal digests, whatever their internal
 /// encoding.
 pub const DIGEST_SCRIPT: &str = include_str!("scripts/digest.lua");
-/// Lua script that lists the commands a relay needs but the instance's ACL user may not run.
-pub const PERMISSIONS_SCRIPT: &str = include_str!("scripts/permissions.lua");
-
 /// A key with more elements is not copied in one piece: `DUMP` and `RESTORE` would block both
 /// primaries.
 pub const BIG_ELEMENTS: u64 = 10_000;

@@ -33,12 +33,10 @@ mod units;
 pub use batch::{
     APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, Batch, BatchStep, CLAIM_SCRIPT, COPY_SCRIPT, COUNT_BIG_KEYS_SCRIPT,
     CopyRequest, DIGEST_SCRIPT, ExpiryLookup, FieldStep, KeyDump, LOOKUP_SCRIPT, MEMBER_TYPES, MEMBERS_SCRIPT,
-    MemberValue, PERMISSIONS_SCRIPT, RESTORE_MARK_SCRIPT, script_with_limits,
+    MemberValue, RESTORE_MARK_SCRIPT, script_with_limits,
 };
-pub use mark::{BatchStamp, FillMode, MARK_PREFIX, RelayMark, UNSETTLED_SET_KEY, is_relay_key};
-pub use noter::{
-    FieldExpiryStyle, KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes, has_expired_events, with_key_events,
-};
+pub use mark::{BatchStamp, FillMode, RelayMark};
+pub use noter::{FieldExpiryStyle, KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes};
 pub use relay::{BigKey, Conflict, Relay, RelayCounters, RelayExit, RelayLimits, RelayOrder, RelaySide};
 pub use row::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
 pub use signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};

@@ -6,19 +6,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// Prefix of the mark's key. The other group's name follows, so a data set copied from that group
-/// has no valid mark.
-pub const MARK_PREFIX: &str = "cfgserver:from:";
-/// Key of the set on the follower that lists the unsettled keys (those that may differ between the
-/// sides).
-pub const UNSETTLED_SET_KEY: &str = "cfgserver:unsettled";
-
 const FORMAT: &str = "1";
-
-/// Whether a key holds the relay's own state, and so is never forwarded to the other side.
-pub fn is_relay_key(key: &[u8]) -> bool {
-    key.starts_with(MARK_PREFIX.as_bytes()) || key == UNSETTLED_SET_KEY.as_bytes()
-}
 
 /// Identifies a batch; the first field of a mark. A batch is applied only directly after the
 /// previous batch of the same relay.

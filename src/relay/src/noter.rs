@@ -9,10 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use cfgserver_model::pools::MARK_PREFIX;
 use cfgserver_model::writes::{CommandEffect, WriteCommand};
 
 use super::batch::ExpiryLookup;
-use super::mark::{MARK_PREFIX, RelayMark};
+use super::mark::RelayMark;
 use super::signal::{RelaySignal, StreamNote};
 
 /// Maximum delay between a write and the note that timestamps it.
@@ -62,23 +63,6 @@ pub enum FieldExpiryStyle {
     Redis,
     /// As `HDEL`, followed by the deletion of the key if that was its last field.
     Valkey,
-}
-
-/// The letters of `notify-keyspace-events` that enable every [`KeyEvent`].
-const EVENT_LETTERS: &str = "Exeh";
-
-/// Whether this value of `notify-keyspace-events` enables the `expired` event, without which there
-/// are no notes.
-pub fn has_expired_events(events: &str) -> bool {
-    events.contains('E') && events.contains(['x', 'A'])
-}
-
-/// Returns this value of `notify-keyspace-events` with the letters that keepers need, or `None` if
-/// it has them.
-pub fn with_key_events(events: &str) -> Option<String> {
-    let is_missing = |letter: &char| !events.contains(*letter) && (*letter == 'E' || !events.contains('A'));
-    let missing = String::from_iter(EVENT_LETTERS.chars().filter(is_missing));
-    (!missing.is_empty()).then(|| format!("{events}{missing}"))
 }
 
 /// Returns the key of a single-key `DEL` or `UNLINK`, which may be an expiry or an eviction.
@@ -347,17 +331,5 @@ mod tests {
         let last_field = "MULTI, HDEL h a, UNLINK h, EXEC";
         assert_eq!(field_expiries(Redis, last_field, &[Expired]), [2]);
         assert_eq!(field_expiries(Valkey, last_field, &[Expired]), [2, 3]);
-    }
-
-    #[test]
-    fn only_missing_events_are_added() {
-        for (present, wanted) in [
-            ("", Some("Exeh")),
-            ("xE", Some("xEeh")),
-            ("AK", Some("AKE")),
-            ("AE", None),
-        ] {
-            assert_eq!(with_key_events(present).as_deref(), wanted);
-        }
     }
 }

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use cfgserver_model::pools::{MARK_PREFIX, UNSETTLED_SET_KEY, is_relay_key};
 use cfgserver_model::writes::{CommandEffect, WriteCommand, WriteDependency, client_form};
 
-use super::mark::{MARK_PREFIX, RelayMark, UNSETTLED_SET_KEY, is_relay_key};
+use super::mark::RelayMark;
 use super::noter::deleted_key;
 use super::relay::RelaySide;
 use super::signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};

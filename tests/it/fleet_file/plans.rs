@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, show_refusal};
-use cfgserver_failover::detection::QueryError;
 use cfgserver_leader::fleet::{
     FleetPlan, FleetPlanInput, FleetPlanLine, FleetRequest, GroupSample, InstancePlanInfo, ObservedSentinels, plan,
 };
 use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstanceInfo};
 use cfgserver_model::pools::PoolName;
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
     Address, AutoFailover, ClusterId, GroupName, InstanceInfo, Member, RunId, ServerRelease, Setting, Timestamp,
 };
@@ -169,7 +169,7 @@ fn empty(address: Address) -> InstanceInfo {
     // Forty hex digits, as every run id has.
     let run_id = address.to_string().replace(['.', ':'], "a");
     let info = format!("run_id:{run_id:0>40}\r\nredis_version:7.0.15\r\nrole:master\r\nmaster_repl_offset:0\r\n");
-    cfgserver_failover::detection::parse_info(info.as_bytes()).unwrap()
+    cfgserver_model::replies::parse_info(info.as_bytes()).unwrap()
 }
 
 pub(super) fn request(text: &str) -> FleetRequest {

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use cfgserver_leader::conversations::OrderConnection as _;
 use cfgserver_model::Role;
-use cfgserver_redis::{Link, LinkError, Order, OrderError, OrderLink, request};
+use cfgserver_model::replies::OrderError;
+use cfgserver_redis::{Link, LinkError, Order, OrderLink, request};
 
 use super::{give, leader, open, target};
 use crate::fake_redis::{Deed, FakeRedis, healthy};

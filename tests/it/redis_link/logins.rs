@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use cfgserver_redis::{InstanceTarget, Link, LinkError, OrderError, OrderLink, RedisReply, request};
+use cfgserver_model::replies::OrderError;
+use cfgserver_redis::{InstanceTarget, Link, LinkError, OrderLink, RedisReply, request};
 
 use super::{leader, target};
 use crate::fake_redis::{Deed, FakeRedis, healthy};

@@ -7,12 +7,12 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use cfgserver_api::metrics::{self};
+use cfgserver_api::metrics;
 use cfgserver_api::status::{FleetStatus, GroupStatus, StatusInput};
 use cfgserver_api::view::{Clients, NoFiles, Stats, SwitchCounts, View};
-use cfgserver_failover::detection::parse_info;
 use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::ring::RingConfig;
 use cfgserver_model::{
     Address, ClockReading, ClusterId, DurationMs, FailoverAbortReason, FailoverKind, Group, GroupId, GroupName,

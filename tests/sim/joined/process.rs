@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use cfgserver_model::pools::UNSETTLED_SET_KEY;
 use cfgserver_model::writes::MemberType;
 use cfgserver_relay::{
     Batch, BatchStamp, CopyRequest, ExpiryLookup, KeyDump, ObservedSide, Relay, RelayExit, RelayOrder, RelaySide,
-    StartPlan, UNSETTLED_SET_KEY, UnitAssembler,
+    StartPlan, UnitAssembler,
 };
 
 use super::server::{COMMAND_BYTES, Server, name_of};

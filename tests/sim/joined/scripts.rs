@@ -1,10 +1,11 @@
 //! What the relay's scripts do on a primary. Tests with real servers hold the scripts themselves.
 
 use bytes::Bytes;
+use cfgserver_model::pools::UNSETTLED_SET_KEY;
 use cfgserver_model::writes::MemberType;
 use cfgserver_relay::{
     Batch, BatchStamp, BatchStep, CopyRequest, ExpiryLookup, FieldStep, KeyDump, KeyExpiry, MemberValue, RelayMark,
-    RelaySignal, UNSETTLED_SET_KEY,
+    RelaySignal,
 };
 
 use super::server::{Entry, Server};

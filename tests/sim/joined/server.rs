@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_relay::{KeyEvent, is_relay_key};
+use cfgserver_model::pools::is_relay_key;
+use cfgserver_relay::KeyEvent;
 use cfgserver_state::keepers::ReplicationIds;
 
 pub(super) type Words = Vec<Bytes>;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_failover::detection::parse_info;
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::{InstanceInfo, LoadedKeys};
 
 use super::{Fleet, Index, Replica};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use cfgserver_failover::detection::parse_info;
 use cfgserver_leader::conversations::{
-    InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, QueryConnection, Request,
+    InstanceConnection, MayWrite, OrderConnection, OrderLinks, QueryConnection, Request,
 };
+use cfgserver_model::replies::{LinkError, OrderError, parse_info};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Address, InstanceConnectInfo, InstanceInfo, NodeId, Term};
 use futures_util::future::BoxFuture;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::planner::{MissingKeys, has_the_only_keys, is_promoted_in_remote_region, missing_keys};
+use cfgserver_failover::planner::{has_the_only_keys, is_promoted_in_remote_region, missing_keys};
 use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{
-    Address, AutoFailover, CollectMap, DurationMs, Group, GroupMode, GroupName, RequiredCommand, Sighting, Timestamp,
-    Verdict,
+    Address, AutoFailover, CollectMap, DurationMs, Group, GroupMode, GroupName, MissingKeys, RequiredCommand, Sighting,
+    Timestamp, Verdict,
 };
 use cfgserver_state::ObjectKind;
 use cfgserver_state::sentinel::warnings;

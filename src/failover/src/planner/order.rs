@@ -173,7 +173,7 @@ mod tests {
             host: HostName::new("redis-b").ok(),
             ms: 70,
         };
-        let mut info = crate::detection::parse_info(b"role:slave\r\nrun_id:a\r\n").unwrap();
+        let mut info = cfgserver_model::replies::parse_info(b"role:slave\r\nrun_id:a\r\n").unwrap();
         (info.primary_host, info.primary_port) = ("Redis-B".to_owned(), 6379);
         assert!(order.is_confirmed_by(&info));
         info.primary_port = 6380;

@@ -8,6 +8,9 @@
 
 use std::sync::Arc;
 
+use cfgserver_model::replies::{
+    is_access_error, is_maxclients_error, parse_info, sentinel_subscribers, with_rename_hint,
+};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
 use cfgserver_model::{
@@ -23,10 +26,7 @@ use super::group_context::{GroupContext, Suspicion};
 use super::schedule::{ProbePhase, ReconnectBackoff, coalesce};
 use super::sighting_builder::{SightingBuilder, SightingChange, verdict_event};
 use super::{NodeHealth, ProbeSettings};
-use crate::detection::{
-    DetectorRules, DownCause, FailureDetector, PingReply, ProbeLevel, REMOTE_MS, is_access_error, is_maxclients_error,
-    parse_info, sentinel_subscribers, with_rename_hint,
-};
+use crate::detection::{DetectorRules, DownCause, FailureDetector, PingReply, ProbeLevel, REMOTE_MS};
 use crate::probing::sighting_builder::info_events;
 
 /// Bounds of the connect timeout, which is otherwise half of down-after.

@@ -5,11 +5,10 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cfgserver_failover::detection::parse_info;
-use cfgserver_failover::planner::has_dropped_keys;
 use cfgserver_io::net::Stream;
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, InstanceInfo, Role, ServerRelease};
+use cfgserver_model::{Address, InstanceInfo, Role, ServerRelease, has_dropped_keys};
 use cfgserver_redis::{FullSyncLink, InstanceTarget, Link, RdbFraming, request};
 use cfgserver_state::keepers::{PsyncOffer, counts_keepers, rdb_version};
 use tokio::io::AsyncWriteExt;

@@ -7,10 +7,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::detection::{backlog_start_offset, parse_info};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tls::Tls;
 use cfgserver_model::Role;
+use cfgserver_model::replies::{backlog_start_offset, parse_info};
 use cfgserver_model::resp::Reply;
 use cfgserver_redis::{InstanceTarget, Link, LinkError, ResyncError, StreamLink, request};
 use cfgserver_state::keepers::{Backlog, PsyncRequest, SourcePrimaryInfo, counts_keepers};

@@ -4,7 +4,7 @@
 //! The replies are evaluated in `crate::planned_work`.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::QueryError;
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Address, InstanceConnectInfo};
 use futures_util::future::join;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use cfgserver_failover::detection::with_rename_hint;
 use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::replies::{OrderError, with_rename_hint};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{InstanceInfo, RunId};
 use cfgserver_state::State;
 
-use crate::conversations::{InFlightGuard, InstanceConnection, LeaderContext, OrderError, Request};
+use crate::conversations::{InFlightGuard, InstanceConnection, LeaderContext, Request};
 
 /// Preconditions for changing an instance. Right before each write, the fence checks that the
 /// connection leads to the expected process, that the change is still desired, that this cluster

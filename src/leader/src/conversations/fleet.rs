@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::needs_upgrade;
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::resp::{self, Reply};
 use cfgserver_model::{
     Address, CachedInfo, CollectMap, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo,

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::text::count;
 use cfgserver_model::{
     Address, Group, GroupName, InstanceConnectInfo, InstanceInfo, Member, RequestedBy, StaleReason, Term,

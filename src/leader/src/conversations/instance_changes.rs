@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_failover::detection::QueryError;
+use cfgserver_model::replies::{QueryError, setting_value};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, CollectMap, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
@@ -20,7 +20,7 @@ use crate::conversations::{LeaderContext, all, host_names};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{
     AccessConfig, JoinRequirements, JoiningInstanceInfo, JoiningInstances, MembersRequest, MembershipAction,
-    check_members, setting_value,
+    check_members,
 };
 
 /// Checks a membership request and commits the group's desired instances.

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_model::pools::{PoolName, StreamCheck};
+use cfgserver_model::pools::{PERMISSIONS_SCRIPT, PoolName, StreamCheck};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, DurationMs, RequestedBy, Timestamp};
-use cfgserver_relay::{JoinedAction, JoinedRequest, JoinedStatus, PERMISSIONS_SCRIPT};
+use cfgserver_relay::{JoinedAction, JoinedRequest, JoinedStatus};
 use cfgserver_state::{Command, JoinedChange, Regions, State};
 
 use super::checked_change::CheckedChange;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cfgserver_model::replies::setting_value;
 use cfgserver_model::resp::request;
 use cfgserver_model::{DurationMs, Group, GroupId, GroupName, InstanceConnectInfo, Instant, Term};
 use cfgserver_state::keepers::MinReplicasStatus;
@@ -12,7 +13,6 @@ use cfgserver_state::{Command, Regions};
 use tracing::{info, warn};
 
 use crate::conversations::{LeaderContext, QUERY_TIMEOUT, all};
-use crate::planned_work::setting_value;
 
 /// Maximum number of keeper findings of one kind committed per round, since each is a log entry.
 /// The rest wait for later rounds.

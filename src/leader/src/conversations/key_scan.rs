@@ -4,16 +4,14 @@
 //! `crate::planned_work` decides which keys are deleted and when a batch is scanned.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::keys_per_database;
+use cfgserver_model::replies::{OrderError, keys_per_database};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Group, InstanceConnectInfo, InstanceInfo, Term};
 use cfgserver_state::State;
 
 use crate::conversations::drain::{logins, read_settings};
 use crate::conversations::standing::open_beside;
-use crate::conversations::{
-    Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, Request, may_send_orders,
-};
+use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
 use crate::fleet::GroupSample;
 use crate::planned_work::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, key_fate, may_delete};
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
+use cfgserver_model::replies::{LinkError, OrderError};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
     Fork, Group, InstanceAccess, InstanceConnectInfo, InstanceInfo, LossCount, NodeLostWritesFile, RunId, Term,
@@ -11,7 +12,6 @@ use cfgserver_model::{
 };
 use futures_util::future::BoxFuture;
 
-use crate::conversations::{LinkError, OrderError};
 use crate::fleet::ObservedSentinels;
 use crate::leadership::OtherClusterNodes;
 

@@ -12,8 +12,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::detection::{count_data_requests, info_number};
 use cfgserver_failover::planner::{diverged_writes, effective_fork, is_passed_on, surplus_report};
+use cfgserver_model::replies::{OrderError, count_data_requests, info_number};
 use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
 use cfgserver_model::{
@@ -22,7 +22,7 @@ use cfgserver_model::{
 };
 use cfgserver_state::{Command, EVIDENCE_LEVEL, FORKS_LEVEL};
 
-use crate::conversations::{Fence, LostWritesQuery, OrderConnection, OrderError, within};
+use crate::conversations::{Fence, LostWritesQuery, OrderConnection, within};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cfgserver_failover::planner::{Order, OrderCheckInput, OrderFailure, OrderLinkError, is_order_still_valid};
+use cfgserver_model::replies::{LinkError, OrderError, setting_value};
 use cfgserver_model::resp::request;
 use cfgserver_model::{
     Address, Failover, Group, InstanceConnectInfo, InstanceInfo, Role, RunId, Sighting, Term, WriteMinimum,
@@ -16,11 +17,9 @@ use tracing::{debug, info, warn};
 
 use crate::conversations::lost_writes::{PendingResync, WritePause, unpause_writes};
 use crate::conversations::{
-    Fence, InFlightGuard, LeaderContext, LinkError, OrderConnection, OrderError, may_send_orders,
-    yield_to_later_generation,
+    Fence, InFlightGuard, LeaderContext, OrderConnection, may_send_orders, yield_to_later_generation,
 };
 use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner};
-use crate::planned_work::setting_value;
 
 /// Timeout for opening a connection, including its first INFO.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -274,7 +273,7 @@ fn order_fault(error: &OrderError) -> OrderFailure {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_failover::detection::parse_info;
+    use cfgserver_model::replies::parse_info;
     use cfgserver_model::{GroupName, Timestamp};
     use cfgserver_state::{Command, Entry, apply};
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{QueryError, QueryErrorKind};
 use cfgserver_model::redis_settings::{
     DISRUPTIVE_SETTINGS, SettingDisruption, disruptions_from_replies, new_disruptions,
 };
+use cfgserver_model::replies::{OrderError, QueryError, QueryErrorKind};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, InstanceConnectInfo, InstanceInfo, Revision, RunId, Term};
 use cfgserver_state::State;
@@ -18,9 +18,7 @@ use tracing::{info, warn};
 
 use crate::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
 use crate::conversations::standing::{may_send_orders_to, open_beside};
-use crate::conversations::{
-    Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, Request, may_send_orders,
-};
+use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
 use crate::rollout::{
     DesiredSettings, ObservedSettings, RolloutEngine, RolloutTarget, SettingMismatch, SettingsUpdateResult,
     desired_settings, may_change,

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cfgserver_model::replies::OrderError;
 use cfgserver_model::{
     Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderAuthority, OrderBy, Role, Term, Verdict,
 };
@@ -16,7 +17,7 @@ use cfgserver_state::{Command, State};
 use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
-use crate::conversations::{InstanceConnection, LeaderContext, OrderError};
+use crate::conversations::{InstanceConnection, LeaderContext};
 use crate::leadership::OtherClusterNodes;
 
 /// Interval between polls while this cluster only observes.

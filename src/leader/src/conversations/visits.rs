@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
-use cfgserver_failover::detection::{QueryError, parse_info};
+use cfgserver_model::replies::{OrderError, QueryError, parse_info, setting_value};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{InstanceConnectInfo, InstanceInfo, Term};
 use cfgserver_state::State;
 
 use crate::conversations::orders::send_order;
 use crate::conversations::rollout::read_settings;
-use crate::conversations::{Fence, LeaderContext, OrderConnection, OrderError, Request, access, may_send_orders};
-use crate::planned_work::{AccessSetup, StaleReads, Visit, VisitOrder, may_order, setting_value};
+use crate::conversations::{Fence, LeaderContext, OrderConnection, Request, access, may_send_orders};
+use crate::planned_work::{AccessSetup, StaleReads, Visit, VisitOrder, may_order};
 use crate::rollout::{SettingMismatch, desired_settings};
 
 /// Timeout for connecting, and for INFO.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::detection::QueryError;
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::{Address, InstanceInfo, RedisCluster, Role, RunId};
 
 /// The primary and the instances of a new group.

@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_failover::detection::{keys_per_database, parse_info};
-use cfgserver_model::pools::{JoinedPair, Pool, PoolConfig, PoolName, PoolServer};
+use cfgserver_model::pools::{JoinedPair, Pool, PoolConfig, PoolName, PoolServer, has_expired_events, with_key_events};
+use cfgserver_model::replies::{keys_per_database, parse_info};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size, shell};
 use cfgserver_model::{Address, CollectMap, Group, GroupName, InstanceConnectInfo, InstanceInfo};
-use cfgserver_relay::{has_expired_events, with_key_events};
 use cfgserver_state::keepers::EXAMPLES_MAX;
 use cfgserver_state::{AppliedJoined, Regions, State};
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use cfgserver_failover::detection::QueryError;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
     Address, Author, Group, GroupMode, GroupName, InstanceInfo, RedisClusterName, Revision, Timestamp, ValueChange,
 };

@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_failover::planner::FleetLookup;
-use cfgserver_model::pools::{KeyOwner, Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
+use cfgserver_model::pools::{
+    KeyOwner, Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage, is_relay_key,
+};
 use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
-use cfgserver_relay::is_relay_key;
 use cfgserver_state::State;
 
 use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};

@@ -6,12 +6,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use cfgserver_failover::detection::{QueryError, VoteTable};
+use cfgserver_failover::detection::VoteTable;
 use cfgserver_failover::planner::{
     self, Action, FailoverOptions, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost, StartStep,
     VerdictsByNode, plan_manual_failover,
 };
 use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
     Address, ClockReading, DurationMs, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Revision, StartReport,
     StartRole,

@@ -246,8 +246,8 @@ fn is_order(job: &ConnectionJob) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_failover::detection::parse_info;
     use cfgserver_failover::planner::Order;
+    use cfgserver_model::replies::parse_info;
     use cfgserver_model::{GroupName, InstanceInfo, RunId, Setting, Timestamp};
     use cfgserver_state::{Command, Entry, State, apply};
 

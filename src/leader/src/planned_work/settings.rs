@@ -1,5 +1,6 @@
 //! The Redis settings that determine the impact of rebooting an instance.
 
+use cfgserver_model::replies::setting_value;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Group, InstanceUsers, Instant};
 
@@ -103,16 +104,6 @@ impl InstanceSettings {
             },
         })
     }
-}
-
-/// Extracts the value from a `CONFIG GET` reply for a single setting.
-pub fn setting_value(reply: &Reply) -> Option<&str> {
-    let value = match reply {
-        Reply::Array(pair) => pair.get(1)?,
-        Reply::Map(pairs) => &pairs.first()?.1,
-        _ => return None,
-    };
-    value.as_text()
 }
 
 /// Extracts a field from an INFO reply.

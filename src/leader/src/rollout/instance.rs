@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_failover::detection::QueryError;
 use cfgserver_model::redis_settings::{RedisSetting, find};
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderBy};
 use cfgserver_state::State;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_leader::conversations::OrderError;
+use cfgserver_model::replies::OrderError;
 use cfgserver_model::{
     Address, CollectMap, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, Sightings as _,
 };

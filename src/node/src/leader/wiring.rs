@@ -7,11 +7,12 @@ use std::time::Duration;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::{net, watch};
 use cfgserver_leader::conversations::{
-    InstanceConnection, LostWritesQuery, OrderConnection, OrderError, OrderLinks, QueryConnection, Request,
+    InstanceConnection, LostWritesQuery, OrderConnection, OrderLinks, QueryConnection, Request,
 };
 use cfgserver_leader::fleet::ObservedSentinels;
 use cfgserver_leader::leadership::OtherClusterNodes;
 use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
     HostName, InstanceAccess, InstanceConnectInfo, LossCount, MyId, NodeId, NodeLostWritesFile, OrderBy, OwnCluster,

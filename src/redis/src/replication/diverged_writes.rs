@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{backlog_start_offset, info_number, keys_per_database};
+use cfgserver_model::replies::{backlog_start_offset, info_number, keys_per_database};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::writes::CommandEffect;
 use cfgserver_model::{Fork, LossCount, Timestamp};

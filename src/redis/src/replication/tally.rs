@@ -5,9 +5,9 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::LossCount;
+use cfgserver_model::pools::is_relay_key;
 use cfgserver_model::resp::encode_request;
 use cfgserver_model::writes::{CommandEffect, client_form};
-use cfgserver_relay::is_relay_key;
 
 use crate::replication::expiry_tracker::hash_of;
 use crate::replication::{CommandReader, DeletionCause, ExpiryTracker, StreamCommand};

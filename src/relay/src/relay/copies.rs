@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::pools::is_relay_key;
 use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency};
 
 use super::unsettled::{BigKey, Conflict, CopyStage};
 use super::{Relay, RelayOrder, RelaySide};
 use crate::batch::{BatchStep, CopyRequest, KeyDump};
-use crate::mark::{FillMode, is_relay_key};
+use crate::mark::FillMode;
 use crate::signal::{KeyExpiry, RelaySignal};
 use crate::touched::KeyWrites;
 

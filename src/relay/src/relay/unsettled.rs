@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use cfgserver_model::CollectMap;
+use cfgserver_model::pools::UNSETTLED_SET_KEY;
 use cfgserver_model::writes::MemberType;
 
 use super::RelaySide;
 use crate::batch::BatchStep;
-use crate::mark::UNSETTLED_SET_KEY;
 
 const NAMES_AT_ONCE: usize = 1_000;
 /// Maximum reads of a big key per operator request. In-flight writes can invalidate each copy, and

@@ -1,6 +1,6 @@
 //! INFO: the parser agrees with a model that keeps every line and looks fields up afterwards.
 
-use cfgserver_failover::detection::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
+use cfgserver_model::replies::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver_model::{
     AckingReplicas, Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
     NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::Order;
-use cfgserver_leader::conversations::{LinkError, Request};
+use cfgserver_leader::conversations::Request;
+use cfgserver_model::replies::LinkError;
 use cfgserver_model::{Address, Fork, LossCount, RunId};
 use cfgserver_redis::RedisReply as Reply;
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{
-    InstanceConnection, LinkError, LostWritesQuery, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
+    InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, Request,
 };
+use cfgserver_model::replies::{LinkError, OrderError};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
     Address, InstanceConnectInfo, InstanceInfo, LossCount, NodeId, NodeLostWritesFile, OwnCluster, RunId, Term,

@@ -98,7 +98,7 @@ fn nodes(fleet: &FleetState, all: Range<usize>, own: usize) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use cfgserver_failover::detection::{parse_cluster_info, parse_cluster_nodes};
+    use cfgserver_model::replies::{parse_cluster_info, parse_cluster_nodes};
 
     use super::*;
     use crate::tools::fake_fleet::state::tests::fleet;

@@ -112,8 +112,8 @@ pub(super) fn role(fleet: &mut FleetState, index: usize, now: Instant) -> Reply 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use cfgserver_failover::detection::parse_info;
     use cfgserver_model::Role;
+    use cfgserver_model::replies::parse_info;
 
     use super::*;
     use crate::tools::fake_fleet::state::FaultAction;

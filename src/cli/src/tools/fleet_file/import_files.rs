@@ -13,9 +13,9 @@ use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, FLEET_TIMEOUT, NodeClient, blo
 use cfgserver_client::login::{ClientCredentials, ClusterClient};
 use cfgserver_client::replies::{Fields, list};
 use cfgserver_client::terminal::say;
-use cfgserver_failover::detection::parse_info;
 use cfgserver_io::{complain, net};
 use cfgserver_leader::fleet::{Fleet, FleetGroup};
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, HostPort, Setting, text};
 use cfgserver_redis::{Link, LinkError, request};

@@ -8,7 +8,7 @@ use anyhow::{Context, bail, ensure};
 use cfgserver_client::ask::{EXIT_OK, block_on};
 use cfgserver_client::login::ClientCredentials;
 use cfgserver_client::terminal::say;
-use cfgserver_failover::detection::parse_cluster_nodes;
+use cfgserver_model::replies::parse_cluster_nodes;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{ClusterView, FailureFlag, HostPort, RedisClusterConfig, RedisClusterName, Setting};
 use cfgserver_redis::Link;

@@ -1,7 +1,9 @@
 //! One test for each rule of a verdict, with literal times.
 
+use cfgserver_model::replies::parse_info;
+
 use super::*;
-use crate::detection::{StallDetector, parse_info};
+use crate::detection::StallDetector;
 
 const RULES: DetectorRules = DetectorRules {
     recorded_role: Role::Primary,

@@ -3,10 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Quarantine, Sighting, Timestamp};
+use cfgserver_model::{Address, MissingKeys, Quarantine, Sighting, Timestamp};
 
 use crate::planner::candidates::promotion_risk::{PromotionRisk, TooLittleMemory};
-use crate::planner::data::missing_keys::MissingKeys;
 use crate::planner::durability::witnesses::Unconfirmed;
 
 /// Why a replica cannot be promoted.

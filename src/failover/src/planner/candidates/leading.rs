@@ -10,13 +10,13 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, InstanceInfo, KeyCount};
+use cfgserver_model::{Address, InstanceInfo, KeyCount, MissingKeys};
 
 use crate::planner::candidates::eligibility::Ineligible;
 use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
 use crate::planner::candidates::release::stranded_replica;
 use crate::planner::candidates::selection::SelectionPurpose;
-use crate::planner::data::missing_keys::{MissingKeys, missing};
+use crate::planner::data::missing_keys::missing;
 use crate::planner::plan_builder::PlanBuilder;
 
 /// Returns all blockers to promoting this replica, other than the age of its data.

@@ -4,9 +4,7 @@
 use std::fmt;
 
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{InstanceInfo, MemorySizes};
-
-use crate::planner::data::missing_keys::ORDINARY_PART;
+use cfgserver_model::{InstanceInfo, MemorySizes, ORDINARY_PART};
 
 /// Free memory below 1/N of `maxmemory` counts as full, because writes soon use it up.
 const HEADROOM_PART: u64 = 16;

@@ -2,13 +2,14 @@
 //! first marks.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{keys_per_database, parse_info};
 use cfgserver_io::random;
+use cfgserver_model::pools::UNSETTLED_SET_KEY;
+use cfgserver_model::replies::{keys_per_database, parse_info};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_relay::{
     APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillMode, LOOKUP_SCRIPT, MEMBERS_SCRIPT,
-    ObservedSide, RelayMark, RelaySide, StartPlan, UNSETTLED_SET_KEY,
+    ObservedSide, RelayMark, RelaySide, StartPlan,
 };
 use cfgserver_state::keepers::{PairSide, RelayPair, ReplicationIds};
 use tracing::{info, warn};

@@ -5,12 +5,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::parse_info;
 use cfgserver_io::lock;
 use cfgserver_model::DurationMs;
+use cfgserver_model::pools::is_relay_key;
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::writes::MemberType;
-use cfgserver_relay::{DIGEST_SCRIPT, FillMode, KeyDump, MEMBER_TYPES, Relay, is_relay_key, script_with_limits};
+use cfgserver_relay::{DIGEST_SCRIPT, FillMode, KeyDump, MEMBER_TYPES, Relay, script_with_limits};
 use tracing::{error, info};
 
 use super::RelayStopReason;

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use cfgserver_failover::detection::parse_info;
 use cfgserver_io::{lock, random};
-use cfgserver_leader::planned_work::setting_value;
+use cfgserver_model::pools::{MARK_PREFIX, has_expired_events, with_key_events};
+use cfgserver_model::replies::{parse_info, setting_value};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_redis::{InstanceTarget, Link, PubSubEvent, Subscription};
 use cfgserver_relay::{
-    FieldExpiryStyle, KeyEvent, LOOKUP_SCRIPT, MARK_PREFIX, RESTORE_MARK_SCRIPT, RelaySignal, SIGNAL_CHANNEL,
-    StreamAnnotator, has_expired_events, with_key_events,
+    FieldExpiryStyle, KeyEvent, LOOKUP_SCRIPT, RESTORE_MARK_SCRIPT, RelaySignal, SIGNAL_CHANNEL, StreamAnnotator,
 };
 use cfgserver_state::keepers::KeeperGroupConfig;
 use tracing::warn;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_io::tls::Tls;
 use cfgserver_model::Address;
+use cfgserver_model::pools::MARK_PREFIX;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_redis::{InstanceTarget, Link};
-use cfgserver_relay::MARK_PREFIX;
 use cfgserver_state::keepers::RelayPair;
 
 use super::RelayStopReason;

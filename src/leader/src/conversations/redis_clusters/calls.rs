@@ -5,17 +5,15 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::with_rename_hint;
 use cfgserver_model::locks::{Guard, lock};
+use cfgserver_model::replies::{OrderError, with_rename_hint};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, InstanceInfo, Instant, Term};
 
 use super::slot_verify::Verification;
 use crate::conversations::standing::open_beside;
 use crate::conversations::visits::read_info;
-use crate::conversations::{
-    Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, QueryConnection, Request,
-};
+use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, QueryConnection, Request};
 
 /// Maximum number of queries per pipeline. A node answers all of them before it serves another
 /// client.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{keys_per_database, parse_keys, reply_as_u64};
+use cfgserver_model::replies::{keys_per_database, parse_keys, reply_as_u64};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Slots};
 

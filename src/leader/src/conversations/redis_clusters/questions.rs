@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::detection::{
-    CLUSTER_SETTING_PATTERNS, WriteRefusalDetector, connection_ages, keys_per_database, parse_cluster_info,
+use cfgserver_failover::detection::WriteRefusalDetector;
+use cfgserver_model::replies::{
+    CLUSTER_SETTING_PATTERNS, LinkError, OrderError, connection_ages, keys_per_database, parse_cluster_info,
     parse_cluster_nodes, parse_cluster_settings, parse_migrations, with_rename_hint,
 };
 use cfgserver_model::resp::{Reply, request};
@@ -16,7 +17,7 @@ use cfgserver_model::{
 use cfgserver_redis_cluster::{ClusterSightings, NodePollError, build_snapshot};
 
 use crate::conversations::visits::read_info;
-use crate::conversations::{LeaderContext, LinkError, OrderError, QueryConnection, Request, access, all};
+use crate::conversations::{LeaderContext, QueryConnection, Request, access, all};
 use crate::planned_work::JoinTarget;
 
 /// Timeout for one node's replies. An unreachable node delays the whole snapshot.

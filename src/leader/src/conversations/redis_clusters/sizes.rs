@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{parse_slot_stats, reply_as_u64};
+use cfgserver_model::replies::{parse_slot_stats, reply_as_u64};
 use cfgserver_model::resp::{Reply, info_fields};
 use cfgserver_model::{
     Address, BalanceMetric, DurationMs, NotableSlots, OrderBy, RedisClusterSnapshot, SlotSize, SlotSizes, Slots,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::parse_libraries;
 use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::replies::parse_libraries;
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{CollectMap, MigrationRate, SlotBatch, Slots};
 use cfgserver_redis_cluster::{big_key_bytes, eviction_blocker, format_blocker, free_memory, memory_blocker};

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use cfgserver_failover::planner::MissingKeys;
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, KeyCount, Slots};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, KeyCount, MissingKeys, Slots};
 use cfgserver_redis_cluster::eviction_blocker;
 
 use super::calls::{SlotJobError, command_with_args};

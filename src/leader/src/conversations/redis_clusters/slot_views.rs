@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{parse_cluster_info, parse_cluster_nodes, reply_as_u64};
+use cfgserver_model::replies::{parse_cluster_info, parse_cluster_nodes, reply_as_u64};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size, format_duration};
 use cfgserver_model::{

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use cfgserver_failover::detection::parse_info;
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::testing::up_sighting;
 use cfgserver_model::{ClockReading, GroupName, InstanceInfo, JoiningInstance, Node, RunId, Sighting, Timestamp};
 use cfgserver_state::{CommandOutcome, DesiredMembers, Entry, MembersChange, PlannedWorkChange, apply};

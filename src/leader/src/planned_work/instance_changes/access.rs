@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use cfgserver_model::replies::setting_value;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Group, GroupConfig, OrderBy, Password};
-
-use crate::planned_work::setting_value;
 
 /// The ACL user of clients that name no other.
 const DEFAULT_USER: &str = "default";

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cfgserver_failover::detection::{QueryError, QueryErrorKind, keys_per_database};
 use cfgserver_failover::planner::{FleetLookup, IncomingData, InstanceCapacity, capacity_blockers};
 use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::replies::{QueryError, QueryErrorKind, keys_per_database};
 use cfgserver_model::text::count;
 use cfgserver_model::{Address, Group, InstanceInfo, JoiningInstance, RedisCluster, Role, ServerRelease, Sighting};
 use cfgserver_state::{DesiredMembers, State};

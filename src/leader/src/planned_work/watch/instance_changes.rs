@@ -9,10 +9,10 @@
 
 use std::borrow::Cow;
 
-use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::{self, FleetLookup};
+use cfgserver_model::replies::QueryError;
 use cfgserver_model::text::count;
-use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, OrderBy, Role, Verdict};
+use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, MissingKeys, OrderBy, Role, Verdict};
 use cfgserver_state::{HalfData, MembersChange};
 
 use super::pace::ResyncRate;
@@ -647,7 +647,7 @@ fn has_more_than_primary(
     let has_more = match state.half_data(group).filter(|_| is_former) {
         Some(data) => data == HalfData::Lost && info.keys > 0,
         // No replication history is recorded, so only the key counts can show that the primary has lost its data.
-        None => planner::MissingKeys {
+        None => MissingKeys {
             actual: known.keys,
             expected: info.keys,
         }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::resp::Reply;
-use cfgserver_model::text::truncate;
-use cfgserver_model::{
+use crate::resp::Reply;
+use crate::text::truncate;
+use crate::{
     Address, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, DurationMs, FailureFlag, HostName, HostPort,
     NodeLine, RedisCluster, SlotMark, Slots,
 };

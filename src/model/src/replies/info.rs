@@ -12,9 +12,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::resp::info_fields;
-use cfgserver_model::text::truncate;
-use cfgserver_model::{
+use crate::resp::info_fields;
+use crate::text::truncate;
+use crate::{
     AckingReplicas, Address, AofState, CollectMap, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
     MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };

@@ -1,9 +1,8 @@
-use cfgserver_model::resp::Reply;
-use cfgserver_model::{ClusterInfo, ClusterSettings, ClusterView, FailureFlag, NodeLine};
-
-use crate::detection::{
+use crate::replies::{
     ClusterNodesError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
 };
+use crate::resp::Reply;
+use crate::{ClusterInfo, ClusterSettings, ClusterView, FailureFlag, NodeLine};
 
 const ID: &str = "768c2f74f46877160f69c5cbdb53c7491776adff";
 const OWN: &str = "6b3fa60588464b8601ed5ae6852bbda5d8d0f262 :7001@17001 myself,master - 0 0 0 connected\n";

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use cfgserver_model::resp::ClientLine;
+use crate::resp::ClientLine;
 
 /// A Sentinel that is subscribed to the hello channel of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]

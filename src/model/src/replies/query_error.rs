@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use super::refusal::{is_access_error, is_maxclients_error, is_password_error};
+use crate::replies::refusal::{is_access_error, is_maxclients_error, is_password_error};
 
 /// A failed query to an instance, with a kind for decisions and a message for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use cfgserver_model::resp::Reply;
+use crate::resp::Reply;
 
 /// Prefix of the reply to a new connection when `maxclients` is reached.
 const FULL: &str = "ERR max number of clients";

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_model::resp::Reply;
-use cfgserver_model::{AtomicMigration, CollectMap, OrderBy, SlotSize};
 
-use super::cluster_replies::read_range;
+use crate::replies::cluster::read_range;
+use crate::resp::Reply;
+use crate::{AtomicMigration, CollectMap, OrderBy, SlotSize};
 
 fn items(reply: &Reply) -> &[Reply] {
     match reply {

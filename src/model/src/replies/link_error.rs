@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cfgserver_failover::detection::{InfoError, QueryError, QueryErrorKind};
-use cfgserver_model::RunId;
-use cfgserver_model::resp::ReplyDecodeError;
+use crate::RunId;
+use crate::replies::{InfoError, QueryError, QueryErrorKind};
+use crate::resp::ReplyDecodeError;
 
 /// Why a connection returned no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
