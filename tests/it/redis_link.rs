@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{InstanceConnection as _, OrderConnection as _};
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::{Address, GroupConfig, InstanceInfo, MyId, OwnCluster, Role, RunId, Term};
-use cfgserver_redis::{LeaderConnectionName, Link, LinkError, Order, OrderLink, RedisReply, request};
+use cfgserver_node::links::{LeaderConnectionName, OrderLink};
+use cfgserver_redis::{Link, LinkError, RedisReply, request};
 
 use crate::fake_redis::{Deed, FakeRedis, healthy, info};
 use crate::servers::{SOON, Server, redis_is_missing};

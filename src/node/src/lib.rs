@@ -18,6 +18,7 @@ mod directory_file;
 pub mod events;
 mod initial_password;
 pub mod leader;
+pub mod links;
 mod lost_writes;
 #[cfg(feature = "rocksdb")]
 pub mod open_files;

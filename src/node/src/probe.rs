@@ -29,7 +29,6 @@ use cfgserver_io::watchdog::Pulse;
 use cfgserver_io::{lock, watch};
 use cfgserver_leader::messages::{RaftRole, WriteError};
 use cfgserver_model::{Address, Event, Histogram, InfoLayouts, Instant, MyId, NodeId, Term};
-use cfgserver_redis::ConnectionLender;
 use cfgserver_state::State;
 use connection::HANDSHAKES_MAX;
 use futures_util::future::BoxFuture;
@@ -37,6 +36,7 @@ use tokio::sync::Semaphore;
 use voter::ChangedVoteGroups;
 
 use crate::board::Board;
+use crate::links::ConnectionLender;
 
 /// Delivers this node's vote reports to the leader.
 pub trait VoteTransport: Send + Sync + 'static {

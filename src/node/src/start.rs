@@ -18,7 +18,6 @@ use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSetting, RuntimeSett
 use cfgserver_raft::consensus::{self, ApplySink, NodeFailure, RaftBootstrap, RaftHandle, StartOptions, Tuning};
 use cfgserver_raft::peers::Secret;
 use cfgserver_raft::storage::Store;
-use cfgserver_redis::ConnectionLender;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -30,6 +29,7 @@ use super::{initial_password, protection, proxies, witness};
 use crate::board::Board;
 use crate::events::EventHub;
 use crate::leader::{LeaderParts, LeaderService, RedisLinks, SystemResolver};
+use crate::links::ConnectionLender;
 use crate::probe::{Probe, ProbeParts, ProbeSettings};
 use crate::script_runner::{ScriptPolicy, ScriptRunner, ScriptRunnerParts};
 use crate::server::{ConnectionLimit, Server, ServerOptions, ServerParts};

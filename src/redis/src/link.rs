@@ -397,7 +397,8 @@ impl Link {
         }
     }
 
-    pub(super) fn fail(&mut self, error: LinkError) -> LinkError {
+    /// Marks the connection as broken, so that later requests fail with the same error. Returns that error.
+    pub fn fail(&mut self, error: LinkError) -> LinkError {
         self.broken = Some(error.clone());
         error
     }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::OrderConnection as _;
 use cfgserver_model::Role;
 use cfgserver_model::replies::OrderError;
-use cfgserver_redis::{Link, LinkError, Order, OrderLink, request};
+use cfgserver_node::links::OrderLink;
+use cfgserver_redis::{Link, LinkError, request};
 
 use super::{give, leader, open, target};
 use crate::fake_redis::{Deed, FakeRedis, healthy};

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use cfgserver_model::replies::OrderError;
-use cfgserver_redis::{InstanceTarget, Link, LinkError, OrderLink, RedisReply, request};
+use cfgserver_node::links::OrderLink;
+use cfgserver_redis::{InstanceTarget, Link, LinkError, RedisReply, request};
 
 use super::{leader, target};
 use crate::fake_redis::{Deed, FakeRedis, healthy};

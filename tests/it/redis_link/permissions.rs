@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::RequiredCommand;
-use cfgserver_redis::{InstanceTarget, Link, check_access, request};
+use cfgserver_node::links::check_access;
+use cfgserver_redis::{InstanceTarget, Link, request};
 
 use super::target;
 use crate::fake_redis::{Deed, FakeRedis, healthy};

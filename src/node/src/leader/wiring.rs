@@ -19,10 +19,7 @@ use cfgserver_model::{
     RequestedBy, Term,
 };
 use cfgserver_raft::consensus::{Leadership, RaftHandle};
-use cfgserver_redis::{
-    ConnectionLender, InstanceTarget, LeaderConnectionName, Link, OrderLink, QueryLink, SettingsLink, check_access,
-    find_other_clusters, find_sentinels,
-};
+use cfgserver_redis::{InstanceTarget, Link};
 use cfgserver_state::Command;
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
@@ -30,6 +27,10 @@ use tracing::info;
 
 use crate::board::Board;
 use crate::leader::{DnsResolver, RaftProposer, diverged_writes};
+use crate::links::{
+    ConnectionLender, LeaderConnectionName, OrderLink, QueryLink, SettingsLink, check_access, find_other_clusters,
+    find_sentinels,
+};
 
 impl RaftProposer for RaftHandle {
     fn propose(&self, command: Command, by: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>> {

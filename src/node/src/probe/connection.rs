@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_failover::probing::{ConnectionFailure, ConnectionFailureKind, ProbeRequest};
 use cfgserver_model::{Address, DurationMs};
-use cfgserver_redis::{
-    ConnectionLender, InstanceTarget, Link, LinkError, LinkGuard, RedisReply, exclusive_link, is_sentinel, request,
-};
+use cfgserver_redis::{InstanceTarget, Link, LinkError, RedisReply, request};
 use cfgserver_state::foreign_sentinels::HELLO_CHANNEL;
 use futures_util::future::BoxFuture;
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::links::{ConnectionLender, LinkGuard, exclusive_link, is_sentinel};
 
 static PING: [Bytes; 1] = [Bytes::from_static(b"PING")];
 

@@ -3,9 +3,8 @@
 use bytes::BytesMut;
 use cfgserver_model::writes::CommandEffect;
 use cfgserver_model::{MyId, OwnCluster};
-use cfgserver_redis::{
-    CommandReader, LeaderConnectionName, RedisReply, StreamCommand, StreamError, stale_leader_connections,
-};
+use cfgserver_node::links::{LeaderConnectionName, stale_leader_connections};
+use cfgserver_redis::{CommandReader, RedisReply, StreamCommand, StreamError};
 
 /// What the link has that asks, but for its term.
 const OWN: &str = "bbbbbbbb/10.0.0.1:6379";

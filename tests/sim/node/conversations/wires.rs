@@ -15,7 +15,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::{
     Address, InstanceConnectInfo, InstanceInfo, LossCount, NodeId, NodeLostWritesFile, OwnCluster, RunId, Term,
 };
-use cfgserver_redis::{LeaderConnectionName, OrderLink, Pipeline, SettingsLink, Transport, call, with_timeout};
+use cfgserver_node::links::{LeaderConnectionName, OrderLink, Pipeline, SettingsLink, Transport, call, with_timeout};
 use futures_util::future::BoxFuture;
 
 use super::context::{Wish, Wishes};

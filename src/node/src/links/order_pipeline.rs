@@ -3,9 +3,7 @@
 
 use bytes::Bytes;
 use cfgserver_model::replies::{is_oom_error, with_rename_hint};
-
-use crate::RedisReply;
-use crate::link::request;
+use cfgserver_redis::{RedisReply, request};
 
 /// Result of the requests of an order.
 #[derive(Debug, PartialEq, Eq)]

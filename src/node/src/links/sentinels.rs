@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use cfgserver_leader::fleet::ObservedSentinels;
+use cfgserver_redis::{InstanceTarget, Link, LinkError, request};
 use cfgserver_state::foreign_sentinels::HELLO_CHANNEL;
-
-use crate::{InstanceTarget, Link, LinkError, request};
 
 /// Returns the Sentinels that are currently monitoring an instance.
 pub async fn find_sentinels(target: &InstanceTarget, limit: Duration) -> Result<ObservedSentinels, LinkError> {

@@ -9,8 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_model::replies::is_oom_error;
 use cfgserver_model::{InstanceAccess, InstanceUsers, RequiredCommand};
-
-use crate::{InstanceTarget, Link, LinkError, RedisReply, request};
+use cfgserver_redis::{InstanceTarget, Link, LinkError, RedisReply, request};
 
 /// Returns the required commands that an instance denies and, if `with_logins`, its ACL users.
 /// Returns `None` if the instance replies with other errors, for example because it is loading or

@@ -6,11 +6,12 @@ use cfgserver_leader::conversations::{InstanceConnection, MayWrite, Request};
 use cfgserver_model::InstanceInfo;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
+use cfgserver_redis::{InstanceTarget, LinkError};
 use futures_util::future::BoxFuture;
 
-use crate::handshake::{Origin, handshake, handshake_without_list};
-use crate::transport::{Transport, call, with_timeout};
-use crate::{InstanceTarget, LeaderConnectionName, LinkError};
+use crate::links::LeaderConnectionName;
+use crate::links::handshake::{Origin, handshake, handshake_without_list};
+use crate::links::transport::{Transport, call, with_timeout};
 
 /// A connection on which a leader changes settings or keys. It has a name by which later leaders find and close it: a delayed change
 /// could otherwise take effect after theirs.

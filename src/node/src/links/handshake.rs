@@ -7,10 +7,11 @@ use bytes::Bytes;
 use cfgserver_model::InstanceInfo;
 use cfgserver_model::replies::{OrderError, is_maxclients_error, parse_info, with_rename_hint};
 use cfgserver_model::resp::{Reply, request};
+use cfgserver_redis::LinkError;
 
-use crate::stale_connections::{may_be_a_leaders, others_in, stale_leader_connections};
-use crate::transport::{Pipeline, exchange};
-use crate::{LeaderConnectionName, LinkError};
+use crate::links::LeaderConnectionName;
+use crate::links::stale_connections::{may_be_a_leaders, others_in, stale_leader_connections};
+use crate::links::transport::{Pipeline, exchange};
 
 /// Whether a connection was opened by the leader, or borrowed from the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,9 +5,8 @@ use std::time::Duration;
 use cfgserver_leader::conversations::{QueryConnection, Request};
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::{Reply, request};
+use cfgserver_redis::{InstanceTarget, Link};
 use futures_util::future::BoxFuture;
-
-use super::link::{InstanceTarget, Link};
 
 /// A named connection for repeated queries to one instance.
 #[derive(Debug)]

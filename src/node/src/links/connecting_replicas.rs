@@ -9,10 +9,9 @@ use std::time::Duration;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::resp::ClientLine;
 use cfgserver_model::{InstanceInfo, Role};
+use cfgserver_redis::{LinkError, RedisReply, request};
 
-use crate::link::request;
-use crate::transport::{Pipeline, Transport};
-use crate::{LinkError, RedisReply};
+use crate::links::transport::{Pipeline, Transport};
 
 /// Interval between polls of `CLIENT LIST`. The number of polls is bounded, because clients wait
 /// meanwhile.

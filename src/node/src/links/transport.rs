@@ -8,9 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
+use cfgserver_redis::{InstanceTarget, Link, LinkError};
 use futures_util::future::{Either, select};
 
-use crate::{InstanceTarget, Link, LinkError, LinkGuard, exclusive_link};
+use crate::links::{LinkGuard, exclusive_link};
 
 /// Callers have shorter timeouts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,8 +2,9 @@
 
 use cfgserver_leader::leadership::{ConnectionOrigin, NodeConnection, OtherClusterNodes};
 use cfgserver_model::OwnCluster;
+use cfgserver_redis::RedisReply;
 
-use crate::{LeaderConnectionName, RedisReply};
+use crate::links::LeaderConnectionName;
 
 /// Returns the ids of the connections that must be closed before an order is sent, because a
 /// delayed order on them could undo it:

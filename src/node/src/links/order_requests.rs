@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{Address, HostName, InstanceInfo, WriteMinimum};
+use cfgserver_redis::request;
 
-use crate::OrderPipeline;
-use crate::link::request;
+use crate::links::OrderPipeline;
 
 /// How Redis is told an order.
 pub(super) trait OrderRequests {
@@ -105,9 +105,11 @@ fn told_as(address: Address, host: Option<&HostName>) -> String {
 mod tests {
     use std::net::IpAddr;
 
+    use cfgserver_redis::RedisReply;
+
     use super::*;
-    use crate::order_pipeline::shown;
-    use crate::{OrderPipelineOutcome, RedisReply};
+    use crate::links::OrderPipelineOutcome;
+    use crate::links::order_pipeline::shown;
 
     fn lines(requests: &OrderPipeline) -> Vec<String> {
         requests.requests.iter().map(|request| shown(request)).collect()

@@ -9,14 +9,15 @@ use cfgserver_leader::leadership::OtherClusterNodes;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{InstanceInfo, OwnCluster, Role, RunId};
+use cfgserver_redis::{InstanceTarget, LinkError};
 use futures_util::future::BoxFuture;
 use tracing::warn;
 
-use crate::connecting_replicas::{may_hit_replicas, wait_for_replicas};
-use crate::handshake::{Origin, handshake, handshake_without_list, info_from, pending_replies};
-use crate::stale_connections::{may_be_a_leaders, others_in};
-use crate::transport::{Pipeline, Transport, call, exchange, with_timeout};
-use crate::{InstanceTarget, LeaderConnectionName, LinkError, OrderPipelineOutcome, OrderRequests};
+use crate::links::connecting_replicas::{may_hit_replicas, wait_for_replicas};
+use crate::links::handshake::{Origin, handshake, handshake_without_list, info_from, pending_replies};
+use crate::links::stale_connections::{may_be_a_leaders, others_in};
+use crate::links::transport::{Pipeline, Transport, call, exchange, with_timeout};
+use crate::links::{LeaderConnectionName, OrderPipelineOutcome, OrderRequests};
 
 /// After this time the order is sent without a search for stale connections, if the instance has many clients.
 const CLIENT_LIST_TIMEOUT: Duration = Duration::from_millis(500);

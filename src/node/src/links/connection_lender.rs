@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use cfgserver_io::{Guard, lock};
 use cfgserver_model::Address;
+use cfgserver_redis::Link;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
-
-use crate::Link;
 
 /// Exclusive access to a connection. Dropping it returns the connection to its owner.
 pub type LinkGuard = OwnedMutexGuard<Link>;
