@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{Event, EventKind};
 use cfgserver_node::board::Board;
 use cfgserver_node::events::EventHub;
+use cfgserver_protocol::NodeStatus;
 use criterion::{Criterion, Throughput};
 
 pub(crate) fn benches(criterion: &mut Criterion) {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use cfgserver_api::commands::{Effect, Session, dispatch};
 use cfgserver_api::view::{ListenerMode, NoFiles, Stats, View};
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::resp::{Protocol, Request, encode, split_line};
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{ClockReading, Instant};
+use cfgserver_protocol::NodeStatus;
 use criterion::Criterion;
 
 use crate::fleet::{Fleet, NOW, WALL};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cfgserver_api::commands::{Effect, Session, dispatch};
 use cfgserver_api::view::{Clients, ListenerMode, LocalKnowledge, NoFiles, Stats, View};
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_model::{
     Address, ClockReading, GroupId, GroupName, Instant, Member, RunId, Sighting, Sightings, Timestamp,
 };
+use cfgserver_protocol::NodeStatus;
 use cfgserver_state::sentinel::{RenderedEvent, render_event};
 use cfgserver_state::{Command, CommandOutcome, Entry, State, SwitchProof, apply, catch_up_events};
 use proptest::prelude::*;

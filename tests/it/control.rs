@@ -8,12 +8,11 @@ mod names;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
-use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_io::lock;
-use cfgserver_leader::fleet::{Fleet, FleetGroup, FleetRequest};
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{GroupName, Setting, SettingOverrides};
+use cfgserver_protocol::{
+    FailoverOptions, Fleet, FleetGroup, FleetRequest, VoteAck, VoteReport, WriteError, WriteReply,
+};
 use cfgserver_state::{Command, CommandOutcome};
 use harness::TestedLeader;
 

@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use cfgserver_api::commands::{ChangeScope, Effect, LocalAction, Session, dispatch};
 use cfgserver_api::view::{Clients, ListenerMode, LocalKnowledge, NoFiles, Stats, View};
-use cfgserver_leader::messages::{NodeStatus, Write};
-use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::resp::{Reply, Request, split_line};
 use cfgserver_model::{Address, ClockReading, GroupId, Instant, Sighting, Sightings, Timestamp};
-use cfgserver_relay::JoinedAction;
+use cfgserver_protocol::{JoinedAction, NodeStatus, PlannedRequest, Write};
 use cfgserver_state::proxies::ProxyRequest;
 use cfgserver_state::testing::set;
 use cfgserver_state::{CommandOutcome, Entry, State, apply};

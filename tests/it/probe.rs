@@ -6,8 +6,8 @@ mod world;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{VoteAck, VoteVerdict};
 use cfgserver_model::{EventKind, InstanceRef, LinkState, Role, RunId, Setting, Sighting, Verdict};
+use cfgserver_protocol::{VoteAck, VoteVerdict};
 use cfgserver_redis::RedisReply;
 use cfgserver_state::{Command, ReplicatedMember};
 use cfgserver_test_support::bench_limit;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use cfgserver_failover::detection::{PingReply, VoteAck, VoteReport};
+use cfgserver_failover::detection::PingReply;
 use cfgserver_failover::probing::ProbeRequest;
-use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId, Term};
+use cfgserver_protocol::{VoteAck, VoteReport, Write, WriteError, WriteReply};
 use cfgserver_state::proxies::{ObservedProxy, ProxyUpdate};
 
 use crate::clients::Step;

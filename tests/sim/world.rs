@@ -236,7 +236,7 @@ impl Simulation {
             Event::FeedTick { .. } => node.feed_tick(core),
             Event::Proposed { proposal, result, .. } => node.proposed(core, proposal, result),
             Event::ProposalLimit { proposal, .. } => {
-                node.proposed(core, proposal, Err(cfgserver_leader::messages::WriteError::Unknown));
+                node.proposed(core, proposal, Err(cfgserver_protocol::WriteError::Unknown));
             }
             Event::WriteAt {
                 request, from, write, ..

@@ -52,8 +52,8 @@ mod write_refusals;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{Address, ClockReading, Group, Instant, Sighting, Sightings};
+use cfgserver_protocol::NodeStatus;
 use cfgserver_state::State;
 pub use confirmed_writes::ConfirmedWrites;
 pub use document::{

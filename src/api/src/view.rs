@@ -9,11 +9,11 @@ mod switch_counts;
 
 use std::sync::Arc;
 
-use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_leader::rollout::SettingsReport;
 use cfgserver_model::access::LoggedDenial;
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{AnnounceMode, ClockReading, Instant, Node, NodeId, Revision, Sightings};
+use cfgserver_protocol::{NodeStatus, PeerStatus};
 use cfgserver_state::State;
 use cfgserver_state::keepers::KeeperRow;
 use cfgserver_state::proxies::{ObservedProxy, ProxyRow};

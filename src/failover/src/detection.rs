@@ -19,8 +19,8 @@ mod write_refusals;
 
 pub(crate) use failure_detector::REMOTE_MS;
 pub use failure_detector::{DetectorRules, DownCause, FailureDetector, InfoChanges, PingReply, ProbeLevel};
-pub use own_votes::Voter;
+pub use own_votes::{Voter, cast_vote};
 pub use probe_level::{ProbeLevels, Probing};
 pub use stall::{Stall, StallDetector};
-pub use vote_table::{Tally, Vote, VoteAck, VoteReport, VoteTable, VoteVerdict};
+pub use vote_table::{Tally, VoteTable};
 pub use write_refusals::WriteRefusalDetector;

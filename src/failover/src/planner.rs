@@ -69,7 +69,7 @@ pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;
 pub use host_names::{AddressHolder, ResolvedHost};
 pub use input::PlannerInput;
-pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, replicas_to_forget};
+pub use manual_failover::{FailoverRefusal, plan_manual_failover, replicas_to_forget};
 pub use order::{Action, FailoverPlan, Order};
 use plan_builder::PlanBuilder;
 pub use record_members::in_sync;

@@ -45,28 +45,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_model::{Author, RequestedBy};
+use cfgserver_protocol::{PlannedRequest, WriteError, WriteReply};
 pub use context::{FormerClients, InFlightGuard, LeaderContext, LeaderObservations};
 pub use fence::Fence;
 pub use fleet::apply_fleet;
 pub use former_clients::poll_former_clients;
 pub use former_primary::fail_over_to_former_primary;
+use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
-use futures_util::stream::{BufferUnordered, Collect, Iter};
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream::{self, BufferUnordered, Collect, Iter};
 pub use host_names::{locate_host, monitor};
 pub use keepers::watch_keepers;
 pub use key_scan::{ScanConnection, clean_up_batch};
 pub use links::{InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, QueryConnection, Request};
-pub use managers::{check_no_foreign_sentinels, group_to_be_managed};
+pub use managers::check_no_foreign_sentinels;
 pub use orders::{JobDone, open_for_orders, run_job};
 pub use redis_clusters::{ClusterWatch, check_monitor};
 pub use rollout::roll_out;
 pub use settings_survey::{report_settings, survey_settings};
 pub use standing::{OtherClusterSearch, may_send_orders, poll_other_clusters, yield_to_later_generation};
 pub use visits::visit;
-
-use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::PlannedRequest;
 
 /// Maximum number of instances that are queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 128;

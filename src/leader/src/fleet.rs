@@ -32,7 +32,6 @@ mod redis;
 mod redis_clusters;
 mod refusal_code;
 mod regions;
-mod request;
 mod sentinels;
 mod settings;
 mod splits;
@@ -49,7 +48,6 @@ pub use present::current_fleet;
 pub use redis::{InstancePlanInfo, settings_to_query};
 pub use redis_clusters::{SeedDiscovery, cluster_nodes_to_query, seeds_to_query};
 pub use refusal_code::RefusalCode;
-pub use request::{ALLOW_REVERT, BESIDE_SENTINELS, Fleet, FleetGroup, FleetRequest, ONLY_SETTINGS};
 pub use sentinels::{
     ObservedSentinels, describe_sentinels, hidden_sentinels_warning, instances_to_check_for_sentinels,
     sentinel_conflict_warning,

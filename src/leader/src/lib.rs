@@ -5,7 +5,6 @@
 //!   settings
 //! - [`fleet`]: compares a fleet file with the live fleet
 //! - [`conversations`]: the exchanges with Redis instances, step by step
-//! - [`messages`]: the requests and replies between the API, the leader and consensus
 //!
 //! Pure code: no clock, socket, disk, task or random number. All input and output goes through traits that the node
 //! and the simulators implement.
@@ -14,6 +13,5 @@
 pub mod conversations;
 pub mod fleet;
 pub mod leadership;
-pub mod messages;
 pub mod planned_work;
 pub mod rollout;

@@ -28,25 +28,10 @@ pub use fleet_config::{ConfigSurvey, FleetConfig, SettingRow, SurveyedInstance, 
 pub use instance::{ObservedSettings, SettingMismatch, SettingsCache, queried_settings};
 pub use permit::{RolloutPermit, is_paused, permit_for_group};
 pub use report::{SettingDifference, SettingsReport, SkippedInstances};
-use serde::{Deserialize, Serialize};
 pub use target::{RolloutTarget, instances, is_selected};
 
 /// The desired Redis settings of a group's instances, by name.
 pub type DesiredSettings = BTreeMap<String, String>;
-
-/// A read-only query to the leader about the instances' Redis settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SettingsQuery {
-    /// `CFG ROLLOUT`: the rollout's progress, and the instances that differ from the desired
-    /// settings.
-    Rollout,
-    /// `CFG CONFIG`: the settings on which instances differ from each other.
-    Config {
-        /// A glob pattern of setting names, as for `CONFIG GET`.
-        pattern: String,
-    },
-}
 
 /// Returns the desired Redis settings of a group's instances.
 pub fn desired_settings(state: &State, group: &Group) -> DesiredSettings {

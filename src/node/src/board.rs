@@ -30,7 +30,6 @@ use cfgserver_api::status::{LoadHistory, MapCache};
 use cfgserver_api::view::{self, LeaderView, LocalKnowledge, SwitchCounts};
 pub use cfgserver_failover::probing::SightingChange;
 use cfgserver_io::{lock, runtime, watch};
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_leader::rollout::{RolloutView, SettingsCache, SettingsReport, desired_settings};
 use cfgserver_model::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use cfgserver_model::{
@@ -38,6 +37,7 @@ use cfgserver_model::{
     RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting, Sightings, Verdict,
     sightings_of,
 };
+use cfgserver_protocol::NodeStatus;
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::State;
 use cfgserver_state::foreign_sentinels::{ForeignSentinels, SentinelHello};

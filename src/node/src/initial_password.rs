@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::secret::Secret;
-use cfgserver_leader::messages::{Requester, Write};
 use cfgserver_model::access::{AclRule, PasswordHash, UserName};
+use cfgserver_protocol::{Requester, Write};
 use cfgserver_raft::consensus::RaftHandle;
 use cfgserver_state::Command;
 use tracing::info;

@@ -15,9 +15,9 @@ use std::{fs, io};
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::random;
-use cfgserver_leader::messages::{Requester, Write, WriteError};
 use cfgserver_model::access::{AclRule, PasswordHash, UserName};
 use cfgserver_model::{Author, DurationMs, RequestedBy, Timestamp};
+use cfgserver_protocol::{Requester, Write, WriteError};
 use cfgserver_state::Command;
 use serde::{Deserialize, Serialize};
 use tracing::warn;

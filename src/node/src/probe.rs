@@ -18,7 +18,6 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
 pub use cfgserver_failover::probing::ProbeSettings;
 use cfgserver_failover::probing::{NodeHealth, ProbeAction, ProbeTurn};
 use cfgserver_io::clock::Clock;
@@ -27,8 +26,8 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::watchdog::Pulse;
 use cfgserver_io::{lock, watch};
-use cfgserver_leader::messages::{RaftRole, WriteError};
 use cfgserver_model::{Address, Event, Histogram, InfoLayouts, Instant, MyId, NodeId, Term};
+use cfgserver_protocol::{RaftRole, VoteAck, VoteReport, WriteError};
 use cfgserver_state::State;
 use connection::HANDSHAKES_MAX;
 use futures_util::future::BoxFuture;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::{DurationMs, Instant, NodeId, Timestamp};
+use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_raft::consensus::RaftHandle;
 use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyReport, ProxyRequest, ProxyUpdate};
 use serde::{Deserialize, Serialize};

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_io::net::Stream;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::watch;
-use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
 use cfgserver_model::resp::Request;
 use cfgserver_model::{Event, NodeId, Term};
+use cfgserver_protocol::{Requester, VoteAck, VoteReport, Write, WriteError, WriteReply};
 use cfgserver_raft::consensus::{AppliedEntry, ApplySink, RaftHandle};
 use cfgserver_raft::peers::Acceptor;
 use cfgserver_state::{State, catch_up_events};

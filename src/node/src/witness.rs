@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
-use cfgserver_leader::messages::Write;
-use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::NodeId;
+use cfgserver_protocol::{MissingReport, PlannedRequest, Write};
 use cfgserver_raft::consensus::RaftHandle;
-use cfgserver_redis_cluster::MissingReport;
 
 use super::board::Board;
 

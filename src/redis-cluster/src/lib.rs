@@ -42,7 +42,7 @@ pub use losses::dropped_keys;
 pub use next_step::{ClusterDecision, ClusterOrder, ClusterStep, OrderKind, next_step};
 pub use primary::{ShardMovePurpose, describe_blockers, ranked_candidates};
 pub use recovery::{UnreachableReports, misdirected_replicas, readdressed_nodes};
-pub use requests::{ClusterAction, ClusterPlan, ClusterRequest, MissingReport, check_request, way_out};
+pub use requests::{ClusterPlan, check_request, way_out};
 pub use sightings::{ClusterSightings, NodePollError, ObservedClusters};
 pub use slots::{
     NodeSlotView, PlannedSlots, SetSlot, SlotFindings, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, big_key_bytes,

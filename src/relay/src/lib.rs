@@ -9,7 +9,7 @@
 //! start    both marks -> decider and start offsets          mark     replication progress, stored in a key on each side
 //! units    commands -> transactions, expiries identified    signal   in-band messages; noter produces the notes
 //! relay    units of both streams -> batches, copy requests  batch    batches, copy requests and their Lua scripts
-//! row      status of joined pools, for operators            unfit    commands that are unsafe in joined pools
+//! unfit    commands that are unsafe in joined pools
 //! ```
 //!
 //! `cfgserver_keeper` runs the relay, and `cfgserver_state` records which pools are joined.
@@ -22,7 +22,6 @@ mod filter;
 mod mark;
 mod noter;
 mod relay;
-mod row;
 mod signal;
 mod start;
 mod timeline;
@@ -38,7 +37,6 @@ pub use batch::{
 pub use mark::{BatchStamp, FillMode, RelayMark};
 pub use noter::{FieldExpiryStyle, KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes};
 pub use relay::{BigKey, Conflict, Relay, RelayCounters, RelayExit, RelayLimits, RelayOrder, RelaySide};
-pub use row::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
 pub use signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};
 pub use start::{DesiredRoles, ObservedSide, StartPlan, UndecidedError};
 pub use unfit::{BIG_KEYS_REASON, incompatibilities};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_model::GroupName;
+use cfgserver_protocol::FailoverOptions;
 use cfgserver_redis::{Link, RedisReply, request};
 
 use super::harness::TestedLeader;

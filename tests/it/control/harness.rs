@@ -7,17 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::{lock, watch};
-use cfgserver_leader::messages::{NodeStatus, WriteError, WriteReply};
 use cfgserver_model::{Address, Event, Group, HostName, MyId, Node, NodeId, RequestedBy, Setting, Term};
 use cfgserver_node::board::Board;
 use cfgserver_node::leader::{DnsResolver, LeaderParts, LeaderService, RaftProposer, RedisLinks};
 use cfgserver_node::links::ConnectionLender;
 use cfgserver_node::probe::{LocalEventSink, Probe, ProbeParts, ProbeSettings, VoteTransport};
+use cfgserver_protocol::{NodeStatus, VoteAck, VoteReport, WriteError, WriteReply};
 use cfgserver_raft::consensus::{LeaderApi, Leadership};
 use cfgserver_state::{Command, Entry, State};
 use futures_util::future::BoxFuture;

@@ -1,8 +1,8 @@
 //! `SENTINEL MONITOR` with a host name.
 
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_model::{HostName, Setting};
+use cfgserver_protocol::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_state::{Command, CommandOutcome, Rejection, SharedSetting};
 
 use super::harness::TestedLeader;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, show_refusal};
 use cfgserver_leader::fleet::{
-    FleetPlan, FleetPlanInput, FleetPlanLine, FleetRequest, GroupSample, InstancePlanInfo, ObservedSentinels, plan,
+    FleetPlan, FleetPlanInput, FleetPlanLine, GroupSample, InstancePlanInfo, ObservedSentinels, plan,
 };
 use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstanceInfo};
 use cfgserver_model::pools::PoolName;
@@ -12,6 +12,7 @@ use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
     Address, AutoFailover, ClusterId, GroupName, InstanceInfo, Member, RunId, ServerRelease, Setting, Timestamp,
 };
+use cfgserver_protocol::FleetRequest;
 use cfgserver_state::proxies::AllowlistSupport;
 use cfgserver_state::{
     Command, CommandOutcome, DesiredMembers, Entry, FleetChange, LEVEL, MembersChange, PlannedWorkChange, State, apply,

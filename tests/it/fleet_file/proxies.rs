@@ -2,9 +2,9 @@
 
 use cfgserver_agent::proxy_file::read_pools;
 use cfgserver_cli::tools::fleet_file::{ImportContext, ProxyFile, ProxyImport, import, to_toml};
-use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::GroupName;
 use cfgserver_model::pools::PoolName;
+use cfgserver_protocol::{Fleet, FleetGroup};
 
 use super::good;
 

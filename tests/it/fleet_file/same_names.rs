@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use cfgserver_agent::proxy_file::read_pools;
 use cfgserver_cli::tools::fleet_file::{ImportContext, ProxyFile, ProxyImport, ServerInfoReply, import};
-use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::pools::{PoolConfig, PoolName};
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::{Address, GroupName};
+use cfgserver_protocol::{Fleet, FleetGroup};
 
 const NORTH: &str = "10.1.0.1:6379";
 const SOUTH: &str = "10.2.0.1:6379";

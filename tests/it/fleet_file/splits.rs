@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan};
-use cfgserver_leader::fleet::{FleetPlanLine, FleetRequest, GroupSample};
+use cfgserver_leader::fleet::{FleetPlanLine, GroupSample};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{Address, GroupName, Member, RunId, ServerRelease};
+use cfgserver_protocol::FleetRequest;
 use cfgserver_state::Command;
 
 use super::plans::{Cluster, request};

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use cfgserver_failover::detection::VoteVerdict;
-use cfgserver_leader::messages::{NodeStatus, RaftRole};
 use cfgserver_model::{EventKind, Role, RunId, Setting, Sighting, Verdict};
+use cfgserver_protocol::{NodeStatus, RaftRole, VoteVerdict};
 use cfgserver_redis::{Link, request};
 
 use super::ProbedGroup;

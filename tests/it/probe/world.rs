@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{Vote, VoteAck, VoteReport, VoteVerdict};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::watch;
-use cfgserver_leader::messages::{NodeStatus, WriteError};
 use cfgserver_model::{
     Address, Event, EventKind, GroupId, GroupName, InstanceInfo, Instant, MyId, NodeId, Setting, Sighting, Sightings,
     Term, Verdict,
 };
 use cfgserver_node::board::Board;
 use cfgserver_node::probe::{LocalEventSink, Probe, ProbeParts, ProbeSettings, VoteTransport};
+use cfgserver_protocol::{NodeStatus, Vote, VoteAck, VoteReport, VoteVerdict, WriteError};
 use cfgserver_state::{Command, CommandOutcome, Entry, ReplicatedMember, State, apply};
 use futures_util::future::BoxFuture;
 

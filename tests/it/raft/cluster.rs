@@ -8,9 +8,9 @@ use bytes::BytesMut;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::net::{self, Listener, Stream};
 use cfgserver_io::tasks::Tasks;
-use cfgserver_leader::messages::{AdminRequest, NodeStatus, Write, WriteError, WriteReply};
 use cfgserver_model::resp::{RequestDecoder, RequestLimits};
 use cfgserver_model::{Address, Event, GroupName, NodeId, NodeProtection};
+use cfgserver_protocol::{AdminRequest, NodeStatus, Write, WriteError, WriteReply};
 use cfgserver_raft::consensus::{
     self, ApplySink, Leadership, NodeFailure, RaftBootstrap, RaftHandle, StartError, StartOptions, Tuning,
 };

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use cfgserver_leader::messages::AdminRequest;
+use cfgserver_protocol::AdminRequest;
 use cfgserver_raft::consensus::{NodeFailure, RaftBootstrap};
 use cfgserver_raft::storage::{MetaKey, RocksStore, Store};
 use cfgserver_state::State;

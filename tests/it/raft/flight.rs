@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_io::net::{self, Listener, Stream};
-use cfgserver_leader::messages::AdminRequest;
 use cfgserver_model::NodeId;
+use cfgserver_protocol::AdminRequest;
 use cfgserver_raft::consensus::RaftBootstrap;
 use cfgserver_raft::storage::Store;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

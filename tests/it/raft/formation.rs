@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_leader::messages::{AdminRequest, WriteError};
 use cfgserver_model::NodeId;
+use cfgserver_protocol::{AdminRequest, WriteError};
 use cfgserver_raft::consensus::{NodeFailure, RaftBootstrap, StartError};
 use cfgserver_raft::storage::memory::MemoryStore;
 

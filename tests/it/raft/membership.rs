@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
-use cfgserver_failover::planner::FailoverOptions;
-use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::messages::{AdminRequest, MonitorByHostName, WriteError, WriteReply};
-use cfgserver_leader::planned_work::PlannedRequest;
-use cfgserver_leader::rollout::SettingsQuery;
 use cfgserver_model::{GroupName, NodeId, RequestedBy};
+use cfgserver_protocol::{
+    AdminRequest, FailoverOptions, FleetRequest, MonitorByHostName, PlannedRequest, SettingsQuery, VoteAck, VoteReport,
+    WriteError, WriteReply,
+};
 use cfgserver_raft::consensus::{LeaderApi, NodeFailure, RaftBootstrap, WriteFuture};
 use cfgserver_raft::storage::memory::MemoryStore;
 use cfgserver_state::keepers::KeeperRequest;

@@ -1,7 +1,7 @@
 //! What may be removed while another node is dead.
 
-use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
 use cfgserver_model::NodeId;
+use cfgserver_protocol::{AdminRequest, WriteError, WriteReply};
 
 use super::cluster::{TestNode, leader, three, until_true};
 

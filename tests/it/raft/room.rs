@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_leader::messages::{Write, WriteError};
+use cfgserver_protocol::{Write, WriteError};
 use cfgserver_raft::storage::DiskSpace;
 use cfgserver_raft::storage::memory::MemoryStore;
 

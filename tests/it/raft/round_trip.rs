@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cfgserver_leader::messages::AdminRequest;
+use cfgserver_protocol::AdminRequest;
 use cfgserver_raft::peers::RoundTrip;
 
 use super::cluster::{TestNode, leader, listen_again, three, until_true};

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::{GroupName, Revision, Setting};
+use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_state::{Command, CommandOutcome, Rejection};
 use cfgserver_test_support::bench_limit;
 

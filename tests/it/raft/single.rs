@@ -1,6 +1,6 @@
 //! A cluster of one.
 
-use cfgserver_leader::messages::{AdminRequest, Write, WriteError, WriteReply};
+use cfgserver_protocol::{AdminRequest, Write, WriteError, WriteReply};
 use cfgserver_raft::consensus::{RaftBootstrap, StartError};
 use cfgserver_state::{CommandOutcome, Rejection};
 

@@ -1,6 +1,6 @@
 //! Writes that were permitted by a node which did not know the latest users.
 
-use cfgserver_leader::messages::{Requester, Write, WriteError};
+use cfgserver_protocol::{Requester, Write, WriteError};
 use cfgserver_state::testing::set;
 
 use super::cluster::{TestNode, leader, monitor, three, until_true};

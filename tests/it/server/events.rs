@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::{Address, Event, EventKind, Group, GroupName, Revision, Timestamp};
 use cfgserver_node::events::QUEUE_BYTES_MAX;
 use cfgserver_node::server::{ServerOptions, ThreadCounts};
+use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_state::{Command, Entry, State, apply};
 use tokio::io::AsyncReadExt;
 

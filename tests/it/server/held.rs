@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::{Address, GroupName, Instant, MyId, Node, NodeId, NodeRole, Timestamp};
+use cfgserver_protocol::{NodeStatus, PeerStatus};
 use cfgserver_state::{Command, Entry, State, apply};
 use cfgserver_test_support::{bench_limit, now};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::resp::encode_request;
 use cfgserver_node::server::ServerOptions;
+use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_test_support::{bench_limit, now};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

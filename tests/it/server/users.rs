@@ -90,17 +90,14 @@ async fn who_deletes_its_own_user_is_answered_before_the_connection_ends() {
     let mut joe = log_in(&world, "joe").await;
     joe.send("ACL DELUSER joe\r\nSHUTDOWN\r\n").await;
     let (write, answer) = world.writes.recv().await.expect("the write");
-    let cfgserver_leader::messages::Write::Command(command) = write else {
+    let cfgserver_protocol::Write::Command(command) = write else {
         panic!("{write:?}")
     };
     publish(&world, vec![command]);
     let revision = world.board.state().revision();
     let outcome = cfgserver_state::CommandOutcome::Count(1);
     answer
-        .send(Ok(cfgserver_leader::messages::WriteReply::Outcome {
-            outcome,
-            revision,
-        }))
+        .send(Ok(cfgserver_protocol::WriteReply::Outcome { outcome, revision }))
         .unwrap();
     joe.expect(":1\r\n").await;
     joe.expect_end().await;

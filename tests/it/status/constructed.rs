@@ -10,7 +10,6 @@ use std::sync::Arc;
 use cfgserver_api::metrics;
 use cfgserver_api::status::{FleetStatus, GroupStatus, StatusInput};
 use cfgserver_api::view::{Clients, NoFiles, Stats, SwitchCounts, View};
-use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::ring::RingConfig;
@@ -19,6 +18,7 @@ use cfgserver_model::{
     Instant, Lineage, LinkState, LossCount, LostWrites, Member, Node, NodeId, Role, RunId, Setting, Sighting,
     Sightings, Timestamp, Verdict, WriteLoss, WriteRefusal,
 };
+use cfgserver_protocol::{NodeStatus, PeerStatus};
 use cfgserver_state::{
     AppliedFile, Command, CommandOutcome, Entry, FleetChange, HISTORY_LEVEL, LEVEL, NewDrain, NewGroup,
     PlannedWorkChange, PoolChange, State, SwitchProof, apply,

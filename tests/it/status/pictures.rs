@@ -8,10 +8,10 @@ use cfgserver_api::status::{FleetStatus, GroupHealth, Health, ReplicationState};
 use cfgserver_api::view::SwitchCounts;
 use cfgserver_cli::tools::fleet_file::PlanDetail;
 use cfgserver_cli::tools::status::{StatusView, show, show_group};
-use cfgserver_leader::messages::RaftRole;
 use cfgserver_model::release::Release;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::{AutoFailover, GroupMode, NodeWarnings, Role, Setting, Timestamp, WriteRefusal};
+use cfgserver_protocol::RaftRole;
 use cfgserver_test_support::{bench_limit, now};
 
 use super::constructed::ConstructedFleet;

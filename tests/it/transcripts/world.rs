@@ -9,9 +9,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use cfgserver_api::commands::{Effect, LocalAction, RANDOM_BYTES, Session, dispatch};
 use cfgserver_api::view::{Files, ListenerMode, LocalKnowledge, Stats, View};
-use cfgserver_leader::fleet::{FleetPlanInput, FleetRequest, InstancePlanInfo, plan};
-use cfgserver_leader::messages::{MonitorByHostName, NodeStatus, PeerStatus, RaftRole, Write, WriteError, WriteReply};
-use cfgserver_leader::planned_work::{FleetObservations, JoinRequirements, PlannedRequest, check_drain};
+use cfgserver_leader::fleet::{FleetPlanInput, InstancePlanInfo, plan};
+use cfgserver_leader::planned_work::{FleetObservations, JoinRequirements, check_drain};
 use cfgserver_model::access::DenialLog;
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
 use cfgserver_model::resp::{Reply, Request, encode};
@@ -22,6 +21,9 @@ use cfgserver_model::{
     FullSyncProgress, GroupId, GroupName, HostName, InstanceInfo, InstanceRef, Instant, Lineage, LinkState, LoadedKeys,
     Member, MemorySizes, MyId, Node, NodeId, NodeRole, ReconfStep, RequestCounts, RequestedBy, Role, RunId,
     ServerRelease, Setting, Sighting, Sightings, Timestamp, Verdict, WriteMinimum,
+};
+use cfgserver_protocol::{
+    FleetRequest, MonitorByHostName, NodeStatus, PeerStatus, PlannedRequest, RaftRole, Write, WriteError, WriteReply,
 };
 use cfgserver_state::foreign_sentinels::ForeignSentinels;
 use cfgserver_state::keepers::KeeperRequest;

@@ -1,9 +1,9 @@
 //! Operators, and the way of a write: `raft::write`.
 
 use cfgserver_api::commands::{Effect, dispatch};
-use cfgserver_leader::messages::{AdminRequest, Write, WriteError, WriteReply};
 use cfgserver_linearizability::{Call, asked};
 use cfgserver_model::NodeId;
+use cfgserver_protocol::{AdminRequest, Write, WriteError, WriteReply};
 
 use super::{RETRY_MS, WRITE_MS, Writing, session, with_view, words};
 use crate::core::Core;

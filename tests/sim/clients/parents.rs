@@ -1,7 +1,7 @@
 //! `cfgserver run`: the parent of an instance asks the leader for its role, and starts it only then.
 
-use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::{StartReport, StartRole, WriteMinimum};
+use cfgserver_protocol::{Write, WriteError, WriteReply};
 
 use crate::event::Event;
 use crate::fact::Fact;

@@ -10,8 +10,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cfgserver_io::testing::network_faults;
-use cfgserver_leader::messages::AdminRequest;
 use cfgserver_model::{GroupId, NodeId, Timestamp};
+use cfgserver_protocol::AdminRequest;
 use cfgserver_raft::consensus::Tuning;
 use cfgserver_test_support::chance::Chance;
 use trials::Trial;

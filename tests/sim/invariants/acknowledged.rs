@@ -1,7 +1,7 @@
 //! What an operator was told is done, is done: the write is in the committed log, and for ever.
 
-use cfgserver_leader::messages::{AdminRequest, Write, WriteReply};
 use cfgserver_model::FailoverKind;
+use cfgserver_protocol::{AdminRequest, Write, WriteReply};
 use cfgserver_state::{Command, CommandOutcome};
 
 use super::{Invariant, Scene};

@@ -4,10 +4,9 @@
 use std::collections::BTreeSet;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_leader::messages::Write;
-use cfgserver_leader::planned_work::{MembershipAction, PlannedRequest};
 use cfgserver_model::pools::{Split, SplitStage};
 use cfgserver_model::{Address, RunId};
+use cfgserver_protocol::{MembershipAction, PlannedRequest, Write};
 use cfgserver_state::{Command, CommandOutcome, MembersChange, PlannedWorkChange, State};
 
 use super::{Invariant, Scene};

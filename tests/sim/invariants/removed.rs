@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_leader::messages::WriteReply;
 use cfgserver_model::{GroupId, Revision};
+use cfgserver_protocol::WriteReply;
 use cfgserver_state::CommandOutcome;
 
 use super::{Invariant, Scene};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_leader::messages::WriteReply;
+use cfgserver_protocol::WriteReply;
 use cfgserver_state::{State, catch_up_events};
 
 use super::Node;

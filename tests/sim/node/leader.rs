@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use cfgserver_leader::conversations::{LeaderObservations, OrderConnection, ScanConnection};
 use cfgserver_leader::leadership::{ConnectionId, LeaderEngine, ResetRequest};
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{GroupId, Instant, NodeId, Term};
+use cfgserver_protocol::{WriteError, WriteReply};
 
 use super::Node;
 use super::conversations::{Context, Sockets, Task, Waiting};

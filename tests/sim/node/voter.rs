@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_failover::probing::VoteReporter;
 use cfgserver_model::{GroupId, Instant, NodeId};
+use cfgserver_protocol::{VoteAck, VoteReport};
 
 use super::Node;
 use crate::core::Core;

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{ClusterWatch, FormerClients, LeaderContext, LeaderObservations, OrderLinks};
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::planned_work::{PlannedStep, PlannedWorkReconciler};
 use cfgserver_leader::rollout::SettingsCache;
 use cfgserver_model::locks::{Guard, lock};
@@ -15,6 +14,7 @@ use cfgserver_model::{
     Address, ClockReading, GroupId, HostName, Instant, NodeId, RedisClusterName, RequestedBy, Sighting, Sightings,
     Term, Timestamp,
 };
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::keepers::KeeperRegistry;
 use cfgserver_state::proxies::ProxyRegistry;

@@ -5,13 +5,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use cfgserver_leader::conversations::{apply_fleet, handle_planned_request};
-use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::planned_work::{BalanceRequest, DrainRequest, PlannedRequest};
 use cfgserver_model::{
     Address, DrainStage, GroupMode, PlannedWorkMode, PromotionKind, RedisClusterConfig, ReplaceAfter, Setting,
 };
-use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
+use cfgserver_protocol::{
+    BalanceRequest, ClusterAction, ClusterRequest, DrainRequest, FleetRequest, PlannedRequest, WriteError, WriteReply,
+};
 use cfgserver_state::{Command, PlannedWorkChange, RedisClusterChange};
 
 use super::node::{NODES, name};

@@ -1,7 +1,7 @@
 //! The episodes about slots: a resharding with a death in it, and slots that another program leaves open.
 
 use cfgserver_model::{BalanceMetric, MigrationOptions};
-use cfgserver_redis_cluster::ClusterAction;
+use cfgserver_protocol::ClusterAction;
 use cfgserver_state::{Command, RedisClusterChange};
 
 use super::node::name;

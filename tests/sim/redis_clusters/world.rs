@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::Waker;
 
-use cfgserver_leader::messages::WriteReply;
 use cfgserver_model::{Address, Node, NodeId, PlannedWorkMode, RedisCluster, Term, Timestamp};
+use cfgserver_protocol::WriteReply;
 use cfgserver_state::{Command, Entry, LEVEL, PlannedWorkChange, RedisClusterChange, State};
 use cfgserver_test_support::chance::Chance;
 

@@ -1,12 +1,12 @@
 //! ACL commands: cluster-wide users and the denial log.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::Write;
 use cfgserver_model::Instant;
 use cfgserver_model::access::{
     AclRule, DenialReason, LoggedDenial, Selector, SetUserError, User, UserName, merge_selectors,
 };
 use cfgserver_model::resp::{Protocol, Reply};
+use cfgserver_protocol::Write;
 use cfgserver_state::Command;
 use cfgserver_state::sentinel::errors;
 

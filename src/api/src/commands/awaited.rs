@@ -3,14 +3,14 @@
 //! The server does the actual waiting.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::resp::Request;
 use cfgserver_model::{DurationMs, Instant};
+use cfgserver_protocol::NodeStatus;
 use cfgserver_state::sentinel::SWITCH_CHANNEL;
 
+use crate::commands::Session;
 use crate::commands::dispatch::{AdmissionError, admit};
-use crate::commands::spec::ChangeScope;
-use crate::commands::{Session, spec};
+use crate::commands::spec::{self, ChangeScope};
 use crate::view::{ListenerMode, View};
 
 /// Maximum wait for the node to catch up. Clients treat a rejected lookup as a failure, and a

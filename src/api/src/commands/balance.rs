@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_leader::planned_work::{BalanceRequest, PlannedRequest};
 use cfgserver_model::CollectMap;
 use cfgserver_model::resp::Reply;
+use cfgserver_protocol::{BalanceRequest, PlannedRequest};
 use cfgserver_state::PlannedWorkChange;
 use cfgserver_state::sentinel::errors;
 

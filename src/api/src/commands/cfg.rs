@@ -1,9 +1,9 @@
 //! CFG NODE, CFG NODES and CFG LEADER: cluster membership and leadership transfer.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::{AdminRequest, Write};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Node, NodeId, NodeRole};
+use cfgserver_protocol::{AdminRequest, Write};
 use cfgserver_state::sentinel::{errors, node_role_name};
 
 use crate::commands::client::parse_unsigned;

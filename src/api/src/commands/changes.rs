@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::{Write, WriteReply};
-use cfgserver_leader::planned_work::{DrainRequest, PlannedRequest, PlannedStatus};
+use cfgserver_leader::planned_work::PlannedStatus;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, PlannedWorkMode, RedisCluster, Timestamp, parse_duration};
+use cfgserver_protocol::{DrainRequest, PlannedRequest, Write, WriteReply};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, RedisClusterChange};
 

@@ -4,9 +4,9 @@
 //! replicated to the other nodes. The log level is local to one node.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::Write;
 use cfgserver_model::resp::{Reply, glob_matches};
 use cfgserver_model::runtime_settings::{RuntimeSetting, SentinelLogLevel};
+use cfgserver_protocol::Write;
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{Command, SharedSetting};
 

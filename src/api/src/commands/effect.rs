@@ -1,10 +1,10 @@
 //! Effects: the actions that the server executes for a request.
 
-use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::access::Denial;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::RuntimeSetting;
 use cfgserver_model::{DurationMs, Instant};
+use cfgserver_protocol::{Write, WriteError, WriteReply};
 use cfgserver_state::foreign_sentinels::SentinelHello;
 use cfgserver_state::proxies::ProxyReport;
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{PlannerInput, PlannerState, explain};
-use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, CollectMap, Group, GroupName, Sighting};
+use cfgserver_protocol::{Write, WriteError, WriteReply};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::sentinel_read::group_named;

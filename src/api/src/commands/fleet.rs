@@ -1,9 +1,9 @@
 //! CFG PLAN, CFG APPLY and CFG FLEET: the server side of `cfgserver plan`, `apply` and `export`.
 
 use bytes::Bytes;
-use cfgserver_leader::fleet::{Fleet, FleetRequest, KnownFleet, current_fleet};
-use cfgserver_leader::messages::Write;
+use cfgserver_leader::fleet::{KnownFleet, current_fleet};
 use cfgserver_model::resp::Reply;
+use cfgserver_protocol::{Fleet, FleetRequest, Write};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::sentinel_write::query_leader;

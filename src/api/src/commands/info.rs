@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::RaftRole;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DAY_MS, Group};
+use cfgserver_protocol::RaftRole;
 use cfgserver_state::sentinel::{GroupLines, InfoLayout, InfoText, REDIS_VERSION, SentinelSection, errors};
 
 use crate::commands::{Effect, Session};

@@ -1,10 +1,10 @@
 //! CFG GET and CFG INHERIT: show the source of a group's settings, and remove its overrides.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::Write;
 use cfgserver_model::resp::{Reply, glob_matches};
 use cfgserver_model::settings::{self, TABLE};
 use cfgserver_model::{GroupConfig, GroupName, Setting, SettingOverrides, Timestamp};
+use cfgserver_protocol::Write;
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{Command, SettingSource, State};
 

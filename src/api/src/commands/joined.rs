@@ -1,11 +1,10 @@
 //! CFG JOINED: status of and operations on joined (active-active) pools.
 
 use bytes::Bytes;
-use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::parse_duration;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::resp::Reply;
-use cfgserver_relay::{JoinedAction, JoinedRequest};
+use cfgserver_protocol::{JoinedAction, JoinedRequest, PlannedRequest};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::changes::{request_planned_work, require_trusted_client};

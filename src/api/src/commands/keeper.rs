@@ -1,9 +1,9 @@
 //! CFG KEEPER: assigns groups to keepers, and receives and lists their status reports.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::Write;
 use cfgserver_model::Address;
 use cfgserver_model::resp::Reply;
+use cfgserver_protocol::Write;
 use cfgserver_state::keepers::{KeeperAssignment, KeeperReport, KeeperRequest};
 use cfgserver_state::sentinel::errors;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{Address, DurationMs};
+use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_state::proxies::{
     COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ProxyRegistry, ProxyReport, ProxyRequest, ProxyRouting, ProxyRow,
     ProxyState, ROUTING_PREFIX, RunningPool, UnroutedRow, char_sign_flag, is_localhost,

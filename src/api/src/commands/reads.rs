@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::Write;
 use cfgserver_model::pools::{Pool, ReadRules, read_eligibility};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Endpoint, Group, Member, ReadOverride, Timestamp};
+use cfgserver_protocol::Write;
 use cfgserver_state::Command;
 use cfgserver_state::sentinel::errors;
 

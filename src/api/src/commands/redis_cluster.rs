@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
     Address, BalanceMetric, MigrationOptions, MigrationRate, RedisCluster, RedisClusterName, is_default,
 };
-use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
+use cfgserver_protocol::{ClusterAction, ClusterRequest, PlannedRequest};
 use cfgserver_state::sentinel::errors;
 
 use super::author::next_reason;

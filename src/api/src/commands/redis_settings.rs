@@ -1,9 +1,8 @@
 //! CFG ROLLOUT and CFG CONFIG: settings of the Redis instances, as JSON for `cfgserver apply`, `status` and `config`.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::Write;
-use cfgserver_leader::rollout::SettingsQuery;
 use cfgserver_model::resp::Reply;
+use cfgserver_protocol::{SettingsQuery, Write};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::sentinel_write::query_leader;

@@ -1,10 +1,10 @@
 //! CFG REGION: moves primaries to another region, or takes over those of a lost region.
 
 use bytes::Bytes;
-use cfgserver_leader::planned_work::{PlannedRequest, SwitchRequest, TakeoverRequest};
 use cfgserver_model::GroupName;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::resp::Reply;
+use cfgserver_protocol::{PlannedRequest, SwitchRequest, TakeoverRequest};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::author::next_reason;

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::Write;
-use cfgserver_leader::planned_work::{MembersRequest, MembershipAction, PlannedRequest};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Endpoint, Group, GroupName};
+use cfgserver_protocol::{MembersRequest, MembershipAction, PlannedRequest, Write};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{MembersChange, PlannedWorkChange};
 

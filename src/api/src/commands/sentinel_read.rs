@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_failover::planner::failover_blocker;
-use cfgserver_leader::messages::PeerStatus;
 use cfgserver_model::resp::{Reply, encode_each};
 use cfgserver_model::{Address, Group, GroupName, HostName, Instant, Sighting};
+use cfgserver_protocol::PeerStatus;
 use cfgserver_state::scripts::{JobState, PendingScript};
 use cfgserver_state::sentinel::errors::{self, ThresholdMissed};
 use cfgserver_state::sentinel::{

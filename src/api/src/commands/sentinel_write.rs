@@ -9,11 +9,10 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use cfgserver_failover::planner::FailoverOptions;
-use cfgserver_leader::messages::{MonitorByHostName, Write, WriteError, WriteReply};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::DebugPeriod;
 use cfgserver_model::{Address, Group, GroupName, Host, HostName, Setting};
+use cfgserver_protocol::{FailoverOptions, MonitorByHostName, Write, WriteError, WriteReply};
 use cfgserver_state::sentinel::{config_denied, errors};
 use cfgserver_state::{Command, CommandOutcome, Rejection};
 

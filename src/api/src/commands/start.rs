@@ -1,9 +1,9 @@
 //! CFG START: `cfgserver run` asks in which role to start its instance.
 
 use bytes::Bytes;
-use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{GroupName, StartReport, StartRole};
+use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_state::FILES_LEVEL;
 use cfgserver_state::sentinel::errors;
 

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::macros::named_enum;
 use cfgserver_model::resp::Reply;
+use cfgserver_protocol::NodeStatus;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::pools::SplitStage;
-use cfgserver_relay::JoinedRow;
+use cfgserver_protocol::JoinedRow;
 use cfgserver_state::proxies::{AGENT_TIMEOUT_MS, HANGS_FLAG, ObservedProxy, ProxyState};
 
 use super::exposition::{Exposition, MetricType};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{DurationMs, NodeId, PlannedWorkMode, Revision, Timestamp, is_default};
-use cfgserver_relay::JoinedRow;
+use cfgserver_protocol::JoinedRow;
 use serde::{Deserialize, Serialize};
 
 use super::{ProxyRow, RedisClusterRow, ReplicaRow};

@@ -2,7 +2,7 @@
 
 use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{DAY_MS, DurationMs, Timestamp};
-use cfgserver_relay::JoinedRow;
+use cfgserver_protocol::JoinedRow;
 use cfgserver_state::keepers::{JOINED_CLOCK_SKEW_MS_MAX, KeeperRow};
 
 use super::{Finding, FleetStatus};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::text::{count_are, count_have, count_with_verb, format_duration};
 use cfgserver_model::{CollectMap, DAY_MS, DurationMs, Group, Node, NodeId, NodeRole, NodeWarnings};
+use cfgserver_protocol::{NodeStatus, PeerStatus};
 
 use super::drains::is_downtime_expected;
 use super::findings::{finding, note};

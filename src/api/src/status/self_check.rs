@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{DurationMs, Instant, NodeWarnings, Timestamp};
+use cfgserver_protocol::NodeStatus;
 
 use super::nodes::{EXPIRES_NOW_MS, is_short_of_space};
 use super::recent::RECENT_MS;
@@ -101,8 +101,8 @@ impl SelfCheck {
 
 #[cfg(test)]
 mod tests {
-    use cfgserver_leader::messages::{PeerStatus, RaftRole};
     use cfgserver_model::CertificateExpiry;
+    use cfgserver_protocol::{PeerStatus, RaftRole};
 
     use super::*;
 

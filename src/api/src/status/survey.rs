@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use cfgserver_leader::fleet::may_be_in_file;
 use cfgserver_model::{Address, Group, GroupName, Node, NodeId, OrderBy, settings};
-use cfgserver_relay::JoinedRow;
+use cfgserver_protocol::JoinedRow;
 use cfgserver_state::{Regions, State, Zones};
 
 use super::drains::is_degraded_by_drain;

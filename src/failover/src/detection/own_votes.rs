@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{Address, Group, GroupId, Sighting, Verdict};
-
-use super::{Vote, VoteAck, VoteReport, VoteVerdict};
+use cfgserver_protocol::{Vote, VoteAck, VoteReport, VoteVerdict};
 
 /// Holds this node's votes and tracks which of them the leader has accepted.
 #[derive(Debug)]
@@ -91,24 +90,22 @@ impl Voter {
     }
 }
 
-impl Vote {
-    /// Builds this node's vote for a group from its sightings.
-    pub fn cast<'a>(group: &Group, sightings: impl Iterator<Item = (&'a Address, &'a Sighting)>) -> Self {
-        let mut vote = Self {
-            key: group.vote_key(),
-            verdict: VoteVerdict::Unknown,
-            reach: Vec::new(),
-            fit: Some(BTreeSet::new()),
-        };
-        for (address, sighting) in sightings {
-            if *address == group.primary {
-                vote.verdict = judgement(sighting);
-            } else if sighting.verdict == Verdict::Up {
-                vote.reach.push(*address);
-            }
+/// Builds this node's vote for a group from its sightings.
+pub fn cast_vote<'a>(group: &Group, sightings: impl Iterator<Item = (&'a Address, &'a Sighting)>) -> Vote {
+    let mut vote = Vote {
+        key: group.vote_key(),
+        verdict: VoteVerdict::Unknown,
+        reach: Vec::new(),
+        fit: Some(BTreeSet::new()),
+    };
+    for (address, sighting) in sightings {
+        if *address == group.primary {
+            vote.verdict = judgement(sighting);
+        } else if sighting.verdict == Verdict::Up {
+            vote.reach.push(*address);
         }
-        vote
     }
+    vote
 }
 
 /// Converts a sighting of the primary to a vote. A node that the primary rejects abstains: it knows

@@ -9,8 +9,8 @@ use cfgserver_model::{
     AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LostWrites, NodeId,
     ReconfStep, Role, Switch, UnmanagedReason, Verdict,
 };
+use cfgserver_protocol::VoteVerdict;
 
-use crate::detection::VoteVerdict;
 use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
 use crate::planner::safety::returning_link::awaits_primary_until;
 use crate::planner::{FailoverBlocker, PlannerInput, PlannerState, failover_blocker, has_the_only_keys};

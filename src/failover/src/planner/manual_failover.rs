@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, DurabilityCheck, FailoverKind, GroupMode, Instant, Role, RunId, SplitCandidate};
+use cfgserver_model::{Address, FailoverKind, GroupMode, Instant, Role, RunId, SplitCandidate};
+use cfgserver_protocol::FailoverOptions;
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::candidates::selection::{SelectionPurpose, check_candidate, select};
@@ -12,21 +13,6 @@ use crate::planner::durability::witnesses;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::accept_as_candidate;
 use crate::planner::{Action, PlannerInput, PlannerState, maintenance};
-
-/// The options of SENTINEL FAILOVER.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FailoverOptions {
-    /// COORDINATED: no acknowledged write is lost, or nothing changes.
-    pub coordinated: bool,
-    /// TO: promote this replica or none.
-    pub to: Option<Address>,
-    /// In a split, the replica that becomes the new group's primary. Only planned work sets this.
-    pub twin: Option<Address>,
-    /// ALLOW-OLD-DATA: accept a replica with stale or no data; with TO, any reachable member.
-    pub allow_old_data: bool,
-    /// For a failover on behalf of `cfgserver run`: what it has to show about confirmed writes, although it accepts old data.
-    pub check: Option<DurabilityCheck>,
-}
 
 /// Why an operator's failover is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use cfgserver_model::{
     Address, DurabilityCheck, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, UnmanagedReason,
     Verdict,
 };
+use cfgserver_protocol::FailoverOptions;
 
 use crate::planner::candidates::home;
 use crate::planner::data::age::{self, Gap};
@@ -14,7 +15,7 @@ use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
 use crate::planner::durability::fencing;
 use crate::planner::durability::witnesses::{self, Unconfirmed};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::{FailoverOptions, Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
+use crate::planner::{Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
 
 /// Maximum age of the INFO by which replicas are ranked.
 const FRESH_MS: DurationMs = 2_000;

@@ -7,9 +7,10 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, NodeId, Sighting};
+use cfgserver_protocol::{VoteAck, VoteReport};
 use cfgserver_state::State;
 
-use crate::detection::{Tally, Vote, VoteAck, VoteReport, Voter};
+use crate::detection::{Tally, Voter, cast_vote};
 use crate::planner::{self, PlannerInput};
 
 /// Longest time without a report while a primary is down, or after a report has failed.
@@ -82,7 +83,7 @@ impl VoteReporter {
         for id in changed.union(&again).copied() {
             let vote = state.group(id).map(|group| {
                 let sightings = sightings(id);
-                let mut vote = Vote::cast(group, sightings.borrow().iter());
+                let mut vote = cast_vote(group, sightings.borrow().iter());
                 if planner::needs_candidate(group) {
                     self.seekers.insert(id);
                     vote.fit = Some(fit_replicas(group, state, sightings.borrow(), (times, now)));

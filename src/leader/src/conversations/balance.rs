@@ -2,14 +2,14 @@
 //! to the log.
 
 use cfgserver_model::RequestedBy;
+use cfgserver_protocol::{BalanceRequest, WriteError, WriteReply};
 use cfgserver_state::Command;
 use tracing::info;
 
 use super::redis_clusters::fresh_snapshots;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::{LeaderContext, LeaderObservations};
-use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::{BalanceRequest, check_balance};
+use crate::planned_work::check_balance;
 
 /// Plans a rebalance and, unless the request is a dry run, commits a placement goal for each
 /// primary that has to move.

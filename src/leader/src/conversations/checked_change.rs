@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use cfgserver_model::{RequestedBy, Revision, Term};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::{Command, CommandOutcome, Rejection, State};
 
 use crate::conversations::LeaderContext;
-use crate::messages::{WriteError, WriteReply};
 
 /// Maximum number of check-and-propose attempts.
 const TRIES: usize = 5;

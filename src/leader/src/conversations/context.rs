@@ -14,6 +14,7 @@ use cfgserver_model::{
     Address, ClockReading, CollectMap, DurationMs, Group, GroupId, HostName, Instant, NodeId, RedisClusterName,
     RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
 };
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::keepers::KeeperRegistry;
 use cfgserver_state::proxies::ProxyRegistry;
@@ -21,7 +22,6 @@ use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
 use crate::conversations::OrderLinks;
-use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::FleetObservations;
 use crate::rollout::SettingsCache;
 

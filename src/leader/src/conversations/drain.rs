@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, CollectMap, Group, GroupId, HostName, InstanceConnectInfo, Node, OrderBy, RequestedBy};
+use cfgserver_protocol::{DrainRequest, WriteError, WriteReply};
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use tracing::info;
 
 use super::redis_clusters::fresh_snapshots;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::{LeaderContext, LeaderObservations, QUERY_TIMEOUT, all};
-use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::{DrainBlocker, DrainBlockerKind, DrainRequest, InstanceSettings, check_drain};
+use crate::planned_work::{DrainBlocker, DrainBlockerKind, InstanceSettings, check_drain};
 
 /// Delay between requesting fresh INFO and rechecking a drain that was blocked for lack of a
 /// healthy replica.

@@ -12,6 +12,7 @@ use cfgserver_model::{
     Address, CachedInfo, CollectMap, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo,
     InstanceInfo, RedisClusterName, RequestedBy, Term,
 };
+use cfgserver_protocol::{FleetRequest, WriteError, WriteReply};
 use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, FleetChange, State};
 
@@ -23,10 +24,8 @@ use crate::conversations::{
     LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, all, host_names, instance_changes, key_scan,
 };
 use crate::fleet::{
-    self, FleetPlan, FleetPlanInput, FleetRequest, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels,
-    SeedDiscovery,
+    self, FleetPlan, FleetPlanInput, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, SeedDiscovery,
 };
-use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::JoiningInstances;
 use crate::rollout::ObservedSettings;
 

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::text::count;
 use cfgserver_model::{
     Address, Group, GroupName, InstanceConnectInfo, InstanceInfo, Member, RequestedBy, StaleReason, Term,
 };
+use cfgserver_protocol::{FailoverOptions, WriteError, WriteReply};
 use cfgserver_state::{Command, HalfData, MembersChange, PlannedWorkChange, State};
 use tracing::{info, warn};
 
@@ -20,7 +20,6 @@ use crate::conversations::settings::change_settings;
 use crate::conversations::standing::open_beside;
 use crate::conversations::visits::fetch_info;
 use crate::conversations::{Fence, LeaderContext, LeaderObservations};
-use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{FleetObservations, StaleReads, is_former_primary};
 
 /// Makes the pre-split primary the failover candidate if the operator allows old data, and either

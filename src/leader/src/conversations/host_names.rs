@@ -9,11 +9,10 @@ use cfgserver_model::resp::request;
 use cfgserver_model::{
     Address, DataDir, Endpoint, Group, Host, HostName, InstanceConnectInfo, InstanceInfo, RequestedBy,
 };
+use cfgserver_protocol::{FleetRequest, MonitorByHostName, WriteError, WriteReply};
 use cfgserver_state::State;
 
 use crate::conversations::{LeaderContext, at_once, visits};
-use crate::fleet::FleetRequest;
-use crate::messages::{MonitorByHostName, WriteError, WriteReply};
 
 /// Resolver timeout. Shorter than the timeout of a forwarded write.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use cfgserver_model::replies::{QueryError, setting_value};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, CollectMap, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
+use cfgserver_protocol::{MembersRequest, MembershipAction, WriteError, WriteReply};
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
 use tracing::info;
 
@@ -17,11 +18,7 @@ use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::context::is_of_group;
 use crate::conversations::visits::read_info;
 use crate::conversations::{LeaderContext, all, host_names};
-use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::{
-    AccessConfig, JoinRequirements, JoiningInstanceInfo, JoiningInstances, MembersRequest, MembershipAction,
-    check_members,
-};
+use crate::planned_work::{AccessConfig, JoinRequirements, JoiningInstanceInfo, JoiningInstances, check_members};
 
 /// Checks a membership request and commits the group's desired instances.
 pub(super) async fn change(

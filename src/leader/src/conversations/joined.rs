@@ -8,13 +8,12 @@ use bytes::Bytes;
 use cfgserver_model::pools::{PERMISSIONS_SCRIPT, PoolName, StreamCheck};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, DurationMs, RequestedBy, Timestamp};
-use cfgserver_relay::{JoinedAction, JoinedRequest, JoinedStatus};
+use cfgserver_protocol::{FleetRequest, JoinedAction, JoinedRequest, JoinedStatus, WriteError, WriteReply};
 use cfgserver_state::{Command, JoinedChange, Regions, State};
 
 use super::checked_change::CheckedChange;
 use super::{LeaderContext, QUERY_TIMEOUT, all};
-use crate::fleet::{FleetRequest, JoinedInstance, instances_to_be_joined};
-use crate::messages::{WriteError, WriteReply};
+use crate::fleet::{JoinedInstance, instances_to_be_joined};
 
 const KEEPER_WAIT_MS: DurationMs = 4_000;
 const KEEPER_POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{InstanceConnectInfo, RequestedBy};
+use cfgserver_protocol::{SwitchRequest, TakeoverRequest, WriteError, WriteReply};
 use cfgserver_state::{Command, JoinedChange, PlannedWorkChange, Regions, State};
 use tracing::info;
 
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::drain::{logins, read_settings};
 use crate::conversations::{LeaderContext, LeaderObservations};
-use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::{SwitchRequest, TakeoverRequest, check_switch, check_takeover};
+use crate::planned_work::{check_switch, check_takeover};
 
 /// Commits placement goals that move the primaries of groups to another region.
 pub(super) async fn switch(

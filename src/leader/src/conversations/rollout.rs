@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_model::{DurationMs, Group, InstanceConnectInfo, Instant, Term};
+use cfgserver_protocol::WriteReply;
 use cfgserver_state::{Command, CommandOutcome, RolloutStage, RolloutUpdate, State};
 use tracing::{info, warn};
 
 use crate::conversations::settings::{read_replies, requests_for, unanswered};
 use crate::conversations::{LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, at_once, rollout_change};
-use crate::messages::WriteReply;
 use crate::rollout::{
     DesiredSettings, ObservedSettings, RolloutEngine, RolloutStep, RolloutView, SettingsCache, desired_settings,
 };

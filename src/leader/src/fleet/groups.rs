@@ -8,14 +8,12 @@ use cfgserver_model::text::closest;
 use cfgserver_model::{
     Address, CollectMap, Group, GroupConfig, GroupMode, GroupName, Quarantine, QuarantineKind, RedisCluster,
 };
+use cfgserver_protocol::{FleetGroup, FleetRequest};
 use cfgserver_state::{AppliedGroup, NewGroup, State};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::{FileSettings, own_of, plan_group};
-use super::{
-    FleetGroup, FleetRequest, InitialTopology, RefusalCode, desired_splits, infer_topology, instances, sentinels,
-    splits,
-};
+use super::{InitialTopology, RefusalCode, desired_splits, infer_topology, instances, sentinels, splits};
 
 /// Returns the groups that have yet to be created, each with the configuration for connecting to
 /// its instances. Their INFO decides which one is the primary.

@@ -8,11 +8,12 @@ use cfgserver_failover::planner::weaker_settings;
 use cfgserver_model::pools::SplitStage;
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, Group, ValueChange};
+use cfgserver_protocol::FleetRequest;
 use cfgserver_state::{AppliedGroup, State};
 
 use super::groups::texts;
 use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};
-use super::{FleetRequest, RefusalCode, ValueVerdict, compare, desired_splits};
+use super::{RefusalCode, ValueVerdict, compare, desired_splits};
 use crate::planned_work::{MembershipBlockers, check_members};
 
 /// Returns the instances that are to join existing groups, which must be queried before planning.

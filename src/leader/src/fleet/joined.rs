@@ -8,13 +8,14 @@ use cfgserver_model::replies::{keys_per_database, parse_info};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size, shell};
 use cfgserver_model::{Address, CollectMap, Group, GroupName, InstanceConnectInfo, InstanceInfo};
+use cfgserver_protocol::FleetRequest;
 use cfgserver_state::keepers::EXAMPLES_MAX;
 use cfgserver_state::{AppliedJoined, Regions, State};
 
 use super::effects::abbreviate_names;
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::FileSettings;
-use super::{FleetPlan, FleetRequest, RefusalCode};
+use super::{FleetPlan, RefusalCode};
 
 /// Smallest `repl-backlog-size` that draws no warning. With less, a restarting keeper gets a gap in
 /// its history after a few seconds of writes.

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, TABLE};
 use cfgserver_model::{CollectMap, Endpoint, GroupConfig, GroupName, Setting, SettingOverrides};
+use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
 use super::present::without_secrets;
 use super::settings::{rows, text, with};
-use super::{Fleet, FleetGroup, current_fleet, may_be_in_file};
+use super::{current_fleet, may_be_in_file};
 
 /// The live fleet and the last applied fleet. Together they distinguish an edit of the file from a
 /// change of the live fleet.

@@ -1,10 +1,11 @@
 //! Refuses a file or a plan that is older than the fleet.
 
 use cfgserver_model::pools::PoolName;
+use cfgserver_protocol::ALLOW_REVERT;
 use cfgserver_state::ObjectKind;
 
+use super::RefusalCode;
 use super::plan::FleetPlanDraft;
-use super::{ALLOW_REVERT, RefusalCode};
 
 /// Refuses a file that was applied before and has since been superseded, so that it cannot revert
 /// the fleet.

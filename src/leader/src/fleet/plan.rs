@@ -10,6 +10,7 @@ use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
     Address, Author, Group, GroupMode, GroupName, InstanceInfo, RedisClusterName, Revision, Timestamp, ValueChange,
 };
+use cfgserver_protocol::FleetRequest;
 use cfgserver_state::proxies::AllowlistSupport;
 use cfgserver_state::{AppliedFile, FleetChange, ObjectKind, State};
 use serde::{Deserialize, Serialize};
@@ -17,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::redis_clusters::{self, SeedDiscovery};
 use super::settings::{FileSettings, plan_pools};
 use super::{
-    DesiredSplit, FleetRequest, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, RefusalCode,
-    cancelled, desired_splits, effects, groups, outdated, pools, prune, regions, sentinels, splits,
+    DesiredSplit, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, RefusalCode, cancelled,
+    desired_splits, effects, groups, outdated, pools, prune, regions, sentinels, splits,
 };
 use crate::planned_work::{JoinRequirements, JoiningInstances};
 

@@ -1,9 +1,10 @@
 //! Exports the live fleet in the form of a fleet file.
 
 use cfgserver_model::{Address, CollectMap, Endpoint, Group, OrderBy, Setting, SettingOverrides, settings};
+use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_state::{SettingSource, State};
 
-use super::{Fleet, FleetGroup, may_be_in_file};
+use super::may_be_in_file;
 
 /// Returns the live fleet in the form of a fleet file. Passwords are left out.
 pub fn current_fleet(state: &State) -> Fleet {

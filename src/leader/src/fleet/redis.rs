@@ -9,6 +9,7 @@ use cfgserver_model::redis_settings::{
 };
 use cfgserver_model::text::{count, count_are, count_with_verb, shell};
 use cfgserver_model::{Address, CachedInfo, CollectMap, Group, GroupName, RedisCluster, SettingOverrides, ValueChange};
+use cfgserver_protocol::FleetRequest;
 use cfgserver_state::{RolloutOptions, SettingSource, State};
 
 use super::RefusalCode;
@@ -57,7 +58,7 @@ impl InstancePlanInfo {
 
 /// Returns the Redis settings to query before planning: those in the file, and those that are
 /// already desired.
-pub fn settings_to_query(state: &State, request: &super::FleetRequest) -> DesiredSettings {
+pub fn settings_to_query(state: &State, request: &FleetRequest) -> DesiredSettings {
     let fleet = &request.fleet;
     let passed_on = std::iter::once(&fleet.defaults).chain(fleet.pool_settings.values());
     let own = fleet.groups.values().map(|group| &group.own);

@@ -10,13 +10,13 @@ use cfgserver_model::{
     RedisCluster, RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, SlotGoal, SlotOptions, ValueChange,
     redis_settings, settings,
 };
+use cfgserver_protocol::FleetRequest;
 use cfgserver_redis_cluster::{ClusterInput, PlannedSlots, UNREAD_USERS, settings_warning, spare_blocker};
 use cfgserver_state::{AppliedRedisCluster, ClusterClaim, InstanceOwner, State};
 
 use super::RefusalCode;
 use super::plan::{FleetPlanDraft, FleetPlanLine, KeptDrift};
 use super::redis::{abnormal, with_decisive_settings};
-use super::request::FleetRequest;
 use super::settings::{text, with};
 use crate::rollout::DesiredSettings;
 

@@ -9,12 +9,13 @@ use cfgserver_model::resp::{ClientLine, Reply};
 use cfgserver_model::settings::{self, MODE};
 use cfgserver_model::text::count;
 use cfgserver_model::{Address, Group, GroupConfig, GroupMode, GroupName, Setting, SettingOverrides};
+use cfgserver_protocol::{BESIDE_SENTINELS, FleetRequest};
 use cfgserver_state::{AppliedGroup, State};
 
+use super::RefusalCode;
 use super::groups::groups_to_create;
 use super::plan::FleetPlanDraft;
 use super::settings::FileSettings;
-use super::{BESIDE_SENTINELS, FleetRequest, RefusalCode};
 
 /// Idle time after which a Sentinel counts as gone. Sentinels send requests every second, but a
 /// host may die without closing its connections.

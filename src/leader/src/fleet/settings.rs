@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, SettingSpec, TABLE};
 use cfgserver_model::{CollectMap, Group, GroupConfig, GroupName, Setting, SettingOverrides, Timestamp, ValueChange};
+use cfgserver_protocol::{Fleet, FleetRequest};
 use cfgserver_state::{AppliedGroup, OwnSettingsChange, State};
 
 use super::plan::FleetPlanDraft;
-use super::{Fleet, FleetRequest, RefusalCode, ValueVerdict, compare, groups, quorum, redis};
+use super::{RefusalCode, ValueVerdict, compare, groups, quorum, redis};
 
 /// Normalized settings, keyed by the name of their row in the settings table.
 type SettingsByRow = BTreeMap<&'static str, Vec<Setting>>;

@@ -15,11 +15,12 @@ use cfgserver_model::pools::{
 use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
+use cfgserver_protocol::{FleetGroup, FleetRequest};
 use cfgserver_state::State;
 
 use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};
 use super::settings::{FileSettings, own_of};
-use super::{FleetGroup, FleetRequest, RefusalCode, discard_options};
+use super::{RefusalCode, discard_options};
 use crate::planned_work::{JoinRequirements, WaitReason, check_members, group_wait_reason};
 
 /// Number of keys sampled from a group before it is split.

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use cfgserver_failover::planner::{Order, OrderFailure, OrderLinkError};
-use cfgserver_model::StartRole;
-use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, RunId};
+use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, RunId, StartRole};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::Command;
 
-use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{CleanupBatch, Visit};
 
 /// An action for the driver to carry out, in the order emitted. `R` is the handle for replying to

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::VoteTable;
 use cfgserver_failover::planner::{
-    self, Action, FailoverOptions, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost, StartStep,
-    VerdictsByNode, plan_manual_failover,
+    self, Action, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost, StartStep, VerdictsByNode,
+    plan_manual_failover,
 };
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::replies::QueryError;
@@ -17,13 +17,13 @@ use cfgserver_model::{
     Address, ClockReading, DurationMs, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Revision, StartReport,
     StartRole,
 };
+use cfgserver_protocol::{FailoverOptions, WriteError, WriteReply};
 use cfgserver_state::{Command, Rejection, State};
 
 use crate::leadership::order_connections::OrderConnections;
 use crate::leadership::requests::{self, FailoverRequest};
 use crate::leadership::timers::Timers;
 use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner, LeaderAction};
-use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{
     CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler,
 };

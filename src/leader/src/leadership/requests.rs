@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use cfgserver_failover::planner::{FailoverOptions, FailoverRefusal};
+use cfgserver_failover::planner::FailoverRefusal;
 use cfgserver_model::{Address, StartReport};
+use cfgserver_protocol::{FailoverOptions, WriteError, WriteReply};
 use cfgserver_state::Rejection;
-
-use crate::messages::{WriteError, WriteReply};
 
 /// A pending `SENTINEL FAILOVER` or planned switchover. An operator gets the reply after its first
 /// commit.

@@ -6,9 +6,8 @@ use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{PlannerInput, replicas_to_forget};
 use cfgserver_model::resp::glob_matches;
 use cfgserver_model::{Address, ClockReading, Failover, Group, GroupId, Instant, NodeId, Sighting};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::{Command, Rejection, ResetGroup, State};
-
-use crate::messages::{WriteError, WriteReply};
 
 /// Maximum number of attempts when groups change concurrently.
 const ATTEMPTS: u32 = 5;

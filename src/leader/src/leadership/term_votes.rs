@@ -35,8 +35,8 @@ impl TermVotes {
 
 #[cfg(test)]
 mod tests {
-    use cfgserver_failover::detection::VoteReport;
     use cfgserver_model::Instant;
+    use cfgserver_protocol::VoteReport;
 
     use super::*;
 

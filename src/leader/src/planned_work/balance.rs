@@ -16,6 +16,7 @@ use cfgserver_model::{
     Address, ClockReading, DesiredPrimary, DesiredShardPrimary, GroupId, Instant, OrderBy, RedisClusterName,
     ShardNumber, is_default,
 };
+use cfgserver_protocol::BalanceRequest;
 use cfgserver_redis_cluster::ClusterInput;
 use cfgserver_state::{PlannedWorkChange, ShardGoalUpdates, State, Zones};
 use serde::{Deserialize, Serialize};
@@ -34,15 +35,6 @@ use crate::planned_work::plan::{by_restarts, proxies_follow};
 
 /// Maximum number of hosts listed in the summary.
 const NAMED: usize = 10;
-
-/// Arguments of `CFG BALANCE`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct BalanceRequest {
-    pub reason: String,
-    /// Dry run: only return the plan.
-    pub check: bool,
-}
 
 /// The reply to `CFG BALANCE`: the planned moves and their impact, or the blockers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,9 +11,9 @@ use cfgserver_model::text::format_duration;
 use cfgserver_model::{
     Address, ClockReading, DurationMs, Group, GroupId, Instant, PlannedWorkMode, Sighting, Timestamp, Verdict,
 };
+use cfgserver_protocol::DrainRequest;
 use cfgserver_redis_cluster::ClusterInput;
 use cfgserver_state::{NewDrain, State};
-use serde::{Deserialize, Serialize};
 
 use super::instances::GroupView;
 use super::settings::{InstanceSettings, info_field};
@@ -26,26 +26,6 @@ use super::{
 const REBOOT_MS: DurationMs = 5 * 60_000;
 /// Minimum interval between two offset readings for estimating the write rate.
 const RATE_MS_MIN: DurationMs = 500;
-
-/// Arguments of `CFG DRAIN`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct DrainRequest {
-    pub hosts: BTreeSet<IpAddr>,
-    /// How long the hosts are expected to be away.
-    pub for_ms: DurationMs,
-    pub reason: String,
-    /// Dry run: only return the plan.
-    pub check: bool,
-    /// Whether to move the primaries that can move, even if others cannot.
-    pub partly: bool,
-    /// Whether to accept that instances may need a full resync when they return.
-    pub full_copies: bool,
-    /// Whether to accept that Redis before 6.2 may lose its last writes.
-    pub write_loss: bool,
-    /// Proxies that the drain does not wait for.
-    pub ignored_proxies: BTreeSet<String>,
-}
 
 /// Accumulates the plan and the blockers while all groups are checked.
 struct DrainCheck<'a> {

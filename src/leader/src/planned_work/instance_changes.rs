@@ -7,81 +7,24 @@ mod access;
 mod check;
 mod rows;
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 pub use access::{AccessConfig, AccessSetup, JoinTarget};
 use cfgserver_failover::planner::Order;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, DurationMs, Group, GroupId, GroupName, HostName, InstanceInfo, JoiningInstance, LoadedKeys, Membership,
-    Role, RunId, Timestamp,
+    Address, DurationMs, Group, GroupId, InstanceInfo, JoiningInstance, LoadedKeys, Membership, Role, RunId, Timestamp,
 };
 use cfgserver_state::State;
 pub use check::{JoinRequirements, JoiningInstanceInfo, JoiningInstances, MembershipBlockers, check_members};
 pub use rows::{MembersPhase, MembersRow, UnusedRow};
 pub(super) use rows::{group_lines, members_rows, unused_rows};
-use serde::{Deserialize, Serialize};
 
 /// Tolerance for a process's start time. Instances report uptime in whole seconds, and clocks
 /// differ.
 const START_MS: DurationMs = 5_000;
 /// Time within which a lost former primary is assumed to be restarted.
 const RESTARTED_MS: DurationMs = 600_000;
-
-/// Arguments of `CFG REPLICA ADD` and `REMOVE`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct MembersRequest {
-    pub group: GroupName,
-    /// [Unresolved](Address::unresolved) if the instance is given by name.
-    pub address: Address,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host: Option<HostName>,
-    pub wish: MembershipAction,
-}
-
-/// The requested membership change of one instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum MembershipAction {
-    /// The instance joins the group, provided that it is empty.
-    Join,
-    /// The instance joins the group, and its data is discarded.
-    JoinAndDiscard,
-    Leave,
-}
-
-impl MembersRequest {
-    /// Returns all instances that are to join and to leave, including changes already in progress.
-    pub fn desired_changes(&self, state: &State, group: &Group) -> (BTreeSet<Address>, BTreeSet<Address>) {
-        let known = state.membership(group.id);
-        let mut joining: BTreeSet<Address> = known.iter().flat_map(|known| known.joining.keys().copied()).collect();
-        let mut leaving: BTreeSet<Address> = known.iter().flat_map(|known| known.leaving.iter().copied()).collect();
-        let is_member = group.members.contains_key(&self.address);
-        match self.wish {
-            MembershipAction::Leave => {
-                joining.remove(&self.address);
-                if is_member {
-                    leaving.insert(self.address);
-                }
-            }
-            MembershipAction::Join | MembershipAction::JoinAndDiscard => {
-                leaving.remove(&self.address);
-                if !is_member {
-                    joining.insert(self.address);
-                }
-            }
-        }
-        (joining, leaving)
-    }
-
-    /// Returns the instances whose data may be discarded.
-    pub fn discard(&self) -> BTreeSet<Address> {
-        let is_named = self.wish == MembershipAction::JoinAndDiscard;
-        is_named.then_some(self.address).into_iter().collect()
-    }
-}
 
 /// A poll of, or an order to, an instance that is joining a group or has left it.
 #[derive(Clone, Debug, PartialEq, Eq)]

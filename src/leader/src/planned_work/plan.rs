@@ -2,9 +2,8 @@
 
 use cfgserver_model::text::{count, count_have, count_with_verb, format_duration, format_large_size};
 use cfgserver_model::{DurationMs, is_default};
+use cfgserver_protocol::DrainRequest;
 use serde::{Deserialize, Serialize};
-
-use super::DrainRequest;
 
 /// Maximum number of rows shown per kind of blocker.
 const ROWS_SHOWN: usize = 10;

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{JoinedPair, PoolName};
 use cfgserver_state::State;
-pub use switch::{SwitchPlan, SwitchRequest, check_switch};
-pub use takeover::{TakeoverPlan, TakeoverRequest, check_takeover};
+pub use switch::{SwitchPlan, check_switch};
+pub use takeover::{TakeoverPlan, check_takeover};
 
 /// Groups that do not move, keyed by reason.
 pub type StayingGroups = BTreeMap<String, Vec<String>>;

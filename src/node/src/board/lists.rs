@@ -182,9 +182,9 @@ mod tests {
     use std::cell::Cell;
 
     use cfgserver_api::view::{Clients, GroupListCache as _, LocalKnowledge, NoFiles, Stats};
-    use cfgserver_leader::messages::NodeStatus;
     use cfgserver_model::runtime_settings::RuntimeSettings;
     use cfgserver_model::{Address, ClockReading, GroupId, GroupName, Sighting, Sightings, Timestamp};
+    use cfgserver_protocol::NodeStatus;
     use cfgserver_state::{Command, Entry, apply};
 
     use super::*;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cfgserver_io::tasks::Tasks;
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{Address, EventKind, GroupName};
+use cfgserver_protocol::NodeStatus;
 use cfgserver_state::StateHeader;
 
 use super::*;

@@ -4,10 +4,10 @@ use cfgserver_failover::planner::ResolvedHost;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
 use cfgserver_leader::conversations::{self, JobDone, ScanConnection};
 use cfgserver_leader::leadership::LeaderAction;
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::planned_work::{self, CleanupBatch, Visit};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::{Command, CommandOutcome};
 
 use crate::leader::leadership::Leader;

@@ -10,11 +10,11 @@ use cfgserver_failover::planner::Order;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
 use cfgserver_io::{Guard, lock};
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks};
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::rollout::SettingsCache;
 use cfgserver_model::{
     Address, ClockReading, GroupId, HostName, Instant, NodeId, RequestedBy, Revision, Sighting, Sightings, Term,
 };
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::keepers::KeeperRegistry;
 use cfgserver_state::proxies::ProxyRegistry;

@@ -1,8 +1,8 @@
 //! `CFG EXPLAIN` on the leader: evaluates a group from the same input that the next plan would use.
 
 use cfgserver_failover::planner::{PlannerInput, VerdictsByNode};
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{CollectMap, Group};
+use cfgserver_protocol::{WriteError, WriteReply};
 
 use crate::leader::leadership::Leader;
 use crate::leader::operator_requests::OperatorResponder;

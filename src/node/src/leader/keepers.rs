@@ -1,7 +1,7 @@
 //! Handles keeper requests on the leader: records their reports and lists them.
 
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::keepers::KeeperRequest;
 
 use crate::leader::LeaderState;

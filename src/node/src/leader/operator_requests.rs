@@ -4,19 +4,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
-use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_io::lock;
 use cfgserver_leader::conversations;
-use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::leadership::ResetRequest;
-use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
-use cfgserver_leader::planned_work::PlannedRequest;
-use cfgserver_leader::rollout::SettingsQuery;
-use cfgserver_model::StartReport;
-use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy};
+use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy, StartReport};
+use cfgserver_protocol::{
+    FailoverOptions, FleetRequest, MissingReport, MonitorByHostName, PlannedRequest, SettingsQuery, VoteAck,
+    VoteReport, WriteError, WriteReply,
+};
 use cfgserver_raft::consensus::{LeaderApi, PreflightFuture, WriteFuture};
-use cfgserver_redis_cluster::MissingReport;
 use cfgserver_state::Command;
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;

@@ -2,8 +2,8 @@
 
 use cfgserver_failover::planner::{Action, FailoverBlocker, PlannerInput, SelectionPurpose, failover_blocker, select};
 use cfgserver_leader::leadership::PlanContext;
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{ClockReading, FailoverKind, Group, GroupId};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::{Command, Rejection};
 use tracing::{debug, error, info, warn};
 

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cfgserver_io::watch;
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{HostName, NodeId, RequestedBy};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_raft::consensus::Leadership;
 use cfgserver_state::Command;
 use futures_util::future::BoxFuture;

@@ -2,7 +2,7 @@
 //! registry.
 
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::proxies::ProxyRequest;
 use tracing::info;
 

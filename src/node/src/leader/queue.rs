@@ -1,8 +1,8 @@
 //! Queues for slow leader requests. Each kind has its own task, so that it cannot stall the leader
 //! loop.
 
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::RequestedBy;
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_raft::consensus::WriteFuture;
 use tokio::sync::{mpsc, oneshot};
 

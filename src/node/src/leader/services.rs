@@ -8,11 +8,8 @@ use std::time::Duration;
 
 use cfgserver_io::watch;
 use cfgserver_leader::conversations::{self, LeaderContext, OtherClusterSearch};
-use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::planned_work::PlannedRequest;
-use cfgserver_leader::rollout::SettingsQuery;
 use cfgserver_model::Term;
+use cfgserver_protocol::{FleetRequest, PlannedRequest, SettingsQuery, WriteError, WriteReply};
 use cfgserver_raft::consensus::Leadership;
 use tokio::sync::{mpsc, oneshot};
 

@@ -11,13 +11,13 @@ use cfgserver_leader::conversations::{
 };
 use cfgserver_leader::fleet::ObservedSentinels;
 use cfgserver_leader::leadership::OtherClusterNodes;
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
     HostName, InstanceAccess, InstanceConnectInfo, LossCount, MyId, NodeId, NodeLostWritesFile, OrderBy, OwnCluster,
     RequestedBy, Term,
 };
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_raft::consensus::{Leadership, RaftHandle};
 use cfgserver_redis::{InstanceTarget, Link};
 use cfgserver_state::Command;

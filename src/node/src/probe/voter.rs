@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_failover::detection::VoteAck;
 use cfgserver_failover::probing::{REPORT_TIMEOUT_MS, VoteReporter};
 use cfgserver_model::GroupId;
+use cfgserver_protocol::VoteAck;
 use tokio::sync::Notify;
 use tracing::debug;
 

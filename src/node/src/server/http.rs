@@ -14,9 +14,9 @@ use cfgserver_api::commands::{Effect, LocalAction, Session, dispatch};
 use cfgserver_api::http::{Credentials, Format, HttpRequest, HttpResponse, Method, NodePage, Route};
 use cfgserver_api::view::ListenerMode;
 use cfgserver_io::net::{Stream, UnmetTlsRequirement};
-use cfgserver_leader::messages::Requester;
 use cfgserver_model::access::DenialReason;
 use cfgserver_model::resp::{Reply, Request};
+use cfgserver_protocol::Requester;
 use cfgserver_state::sentinel::errors::{self, ErrorReplyKind};
 use tracing::debug;
 

@@ -8,9 +8,8 @@ mod samples;
 mod tests;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{VoteAck, VoteReport};
-use cfgserver_leader::messages::WriteError;
 use cfgserver_model::{Member, RunId, Timestamp};
+use cfgserver_protocol::{VoteAck, VoteReport, WriteError};
 use cfgserver_state::{Command, CommandOutcome, Entry, State, SwitchProof, apply};
 pub use directory::data_directory;
 use openraft::EntryPayload;

@@ -16,8 +16,8 @@ mod votes;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::{AdminRequest, MonitorByHostName, Requester, Write, WriteError, WriteReply};
 use cfgserver_model::{ClusterId, Group, Setting, settings};
+use cfgserver_protocol::{AdminRequest, MonitorByHostName, Requester, Write, WriteError, WriteReply};
 use cfgserver_state::{Command, CommandOutcome, Rejection, State, StateHeader};
 use cfgserver_test_support::golden::Book;
 use groups::{

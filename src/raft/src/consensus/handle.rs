@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_io::{lock, watch};
-use cfgserver_leader::messages::{NodeStatus, PeerStatus, RaftRole, Requester, Write, WriteError, WriteReply};
 use cfgserver_model::{DurationMs, Instant, NodeId, NodeWarnings, RequestedBy};
+use cfgserver_protocol::{
+    NodeStatus, PeerStatus, RaftRole, Requester, VoteAck, VoteReport, Write, WriteError, WriteReply,
+};
 use cfgserver_state::{Command, State};
 use openraft::ServerState;
 

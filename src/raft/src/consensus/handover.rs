@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver_leader::messages::WriteError;
 use cfgserver_model::{NodeId, OrderBy, Term};
+use cfgserver_protocol::WriteError;
 use openraft::ServerState;
 use tracing::warn;
 

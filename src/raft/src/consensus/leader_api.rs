@@ -3,14 +3,11 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
-use cfgserver_failover::planner::FailoverOptions;
-use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
-use cfgserver_leader::planned_work::PlannedRequest;
-use cfgserver_leader::rollout::SettingsQuery;
-use cfgserver_model::StartReport;
-use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy, Term};
+use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy, StartReport, Term};
+use cfgserver_protocol::{
+    FailoverOptions, FleetRequest, MonitorByHostName, PlannedRequest, SettingsQuery, VoteAck, VoteReport, WriteError,
+    WriteReply,
+};
 use cfgserver_state::Command;
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;

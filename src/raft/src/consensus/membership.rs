@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
 use cfgserver_model::{DurationMs, Node, NodeId, NodeRole, RequestedBy};
+use cfgserver_protocol::{AdminRequest, WriteError, WriteReply};
 use cfgserver_state::State;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};

@@ -8,11 +8,8 @@ use std::time::Duration;
 use LinkPurpose::{Admin, Forward};
 use LowDiskPolicy::{Allowed, Refused};
 use RequestTimeoutClass::{Long, Normal};
-use cfgserver_failover::planner::FailoverOptions;
-use cfgserver_leader::messages::{AdminRequest, Write};
-use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::{GroupName, RedisClusterConfig, RequestedBy, Revision, settings};
-use cfgserver_relay::JoinedAction;
+use cfgserver_protocol::{AdminRequest, FailoverOptions, JoinedAction, PlannedRequest, Write};
 use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, Command, FILES_LEVEL, FLUSH_LEVEL};
 
 use super::leader_api::{LeaderApi, WriteFuture};

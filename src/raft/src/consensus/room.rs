@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use cfgserver_leader::messages::WriteError;
 use cfgserver_model::{DurationMs, NodeId};
+use cfgserver_protocol::WriteError;
 use tracing::{info, warn};
 
 use super::handle::PEER_DOWN_MS;

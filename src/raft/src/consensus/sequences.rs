@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
 use cfgserver_model::{Event, EventKind, GroupName, InstanceRef, RequestedBy, Revision, Setting};
+use cfgserver_protocol::{Requester, Write, WriteError, WriteReply};
 use cfgserver_state::{Command, CommandOutcome, Rejection, State};
 
 use super::feed::{AppliedEntry, ApplySink};

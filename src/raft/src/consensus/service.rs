@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cfgserver_failover::detection::VoteAck;
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
 use cfgserver_model::{NodeId, RequestedBy, Revision};
+use cfgserver_protocol::{Requester, VoteAck, Write, WriteError, WriteReply};
 use cfgserver_state::Command;
 use futures_util::future::{Either, select};
 use openraft::entry::RaftEntry;

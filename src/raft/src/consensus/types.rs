@@ -1,7 +1,7 @@
 //! openraft's type configuration, and aliases for its generic types.
 
-use cfgserver_leader::messages::WriteReply;
 use cfgserver_model::{Node, NodeId, Term};
+use cfgserver_protocol::WriteReply;
 use openraft::impls::leader_id_std;
 use openraft::type_config::alias;
 

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::detection::{VoteAck, VoteReport};
-use cfgserver_leader::conversations::group_to_be_managed;
-use cfgserver_leader::messages::{AdminRequest, Requester, Write, WriteError, WriteReply};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{DurationMs, GroupName, Instant, NodeId, RequestedBy, Revision};
+use cfgserver_protocol::{
+    AdminRequest, Requester, VoteAck, VoteReport, Write, WriteError, WriteReply, group_to_be_managed,
+};
 use cfgserver_state::{Command, CommandOutcome, Entry, State};
 use openraft::errors::{ClientWriteError, RaftError};
 

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{ClusterWork, Node, PlannedWorkMode, ServerRelease};
+use cfgserver_protocol::ClusterAction;
 use cfgserver_state::Command;
 
 use crate::testing::{ClusterTestCase, MockCluster, at, check, id};
-use crate::{ClusterAction, SlotFindings, UnreachableReports, check_request};
+use crate::{SlotFindings, UnreachableReports, check_request};
 
 /// Puts the work on record if it is accepted, and returns the reply in words. The other nodes of cfgserver miss these primaries.
 fn ask_with(bench: &mut MockCluster, action: &ClusterAction, reports: &[&[u8]]) -> String {

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use cfgserver_model::{
     FailureFlag, GroupMode, LoadedKeys, PlannedWorkMode, ReplaceAfter, RunId, ServerRelease, Setting, Slots,
 };
+use cfgserver_protocol::ClusterAction;
 use cfgserver_state::{Command, PlannedWorkChange};
 
 use super::requests::{ask, dead_before_import, lose_majority, lose_shard, unelected};
 use super::slots;
 use crate::testing::{ClusterTestCase, MockCluster, REPLACE_AFTER_MS, at, check, host, id};
-use crate::{ClusterAction, ClusterDecision, next_step};
+use crate::{ClusterDecision, next_step};
 
 /// Commits the next step, and returns it in words: the parts of the record that are filled then, and the orders.
 fn step(bench: &mut MockCluster) -> String {

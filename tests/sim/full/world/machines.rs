@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cfgserver_io::testing::network_faults;
-use cfgserver_leader::messages::AdminRequest;
 use cfgserver_model::{NodeId, NodeRole};
 use cfgserver_node::BootstrapMode;
+use cfgserver_protocol::AdminRequest;
 use cfgserver_raft::consensus::Tuning;
 use cfgserver_raft::peers::RoundTrip;
 

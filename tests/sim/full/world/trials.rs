@@ -3,8 +3,8 @@
 //! A run has one at most, before its chaos, which seldom leaves a cluster healthy for long enough. The seed's number chooses
 //! it, so that few seeds have all of them.
 
-use cfgserver_leader::messages::AdminRequest;
 use cfgserver_model::NodeId;
+use cfgserver_protocol::AdminRequest;
 
 use super::super::faults::both;
 use super::super::node;

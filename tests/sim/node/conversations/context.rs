@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks, Request};
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::rollout::SettingsCache;
 use cfgserver_model::locks::{Guard, lock};
 use cfgserver_model::replies::LinkError;
 use cfgserver_model::{
     Address, ClockReading, Fork, GroupId, HostName, Instant, LossCount, NodeId, RequestedBy, Sighting, Sightings, Term,
 };
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::keepers::KeeperRegistry;
 use cfgserver_state::proxies::ProxyRegistry;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::{self, PlannerInput};
 use cfgserver_leader::leadership::{LeaderAction, PlanContext};
-use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{Group, GroupId, Instant};
+use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::{Command, CommandOutcome, Rejection};
 
 use super::Reply;

@@ -1,9 +1,8 @@
 //! Handing over, and what operators ask for: `node::leader::operator_requests`.
 
-use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_leader::leadership::ResetRequest;
-use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::{GroupName, Instant, NodeId, Term};
+use cfgserver_protocol::{FailoverOptions, Write, WriteError, WriteReply};
 
 use super::{LEAVE_MS, Reply};
 use crate::core::Core;

@@ -1,7 +1,7 @@
 //! Changes of the membership on the leader: `raft::admin`, and the keeper that tells the state of them.
 
-use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
 use cfgserver_model::{NodeId, NodeRole, Term};
+use cfgserver_protocol::{AdminRequest, WriteError, WriteReply};
 use cfgserver_state::{Command, CommandOutcome};
 
 use crate::core::Core;

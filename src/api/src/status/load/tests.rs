@@ -1,6 +1,6 @@
 //! Curves from the INFO of a Redis Cluster: its nodes 1 to 3 are primaries.
 
-use cfgserver_leader::messages::NodeStatus;
+use cfgserver_protocol::NodeStatus;
 use cfgserver_redis_cluster::testing::{MockCluster, host};
 
 use super::{LoadHistory, LoadReport, LoadScope};

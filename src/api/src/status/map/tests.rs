@@ -1,6 +1,6 @@
 //! The map of a Redis Cluster: its nodes 1 to 3 are primaries, 4 to 6 their replicas, 7 and 8 spares.
 
-use cfgserver_leader::messages::NodeStatus;
+use cfgserver_protocol::NodeStatus;
 use cfgserver_redis_cluster::testing::{MockCluster, at};
 use serde_json::{Value, json};
 

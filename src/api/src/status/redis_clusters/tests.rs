@@ -1,7 +1,7 @@
 //! The findings about a Redis Cluster.
 
-use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::Slots;
+use cfgserver_protocol::NodeStatus;
 use cfgserver_redis_cluster::testing::{ClusterTestCase, MockCluster, at, check};
 
 use crate::status::{RedisClusterStatus, StatusInput};

@@ -13,7 +13,7 @@ use cfgserver_client::terminal::{say_document, say_sanitized};
 use cfgserver_io::clock::Clock;
 use cfgserver_model::text::{count, data_size, format_duration};
 use cfgserver_model::{DurationMs, Instant, Timestamp};
-use cfgserver_relay::{JoinedRow, JoinedStatus};
+use cfgserver_protocol::{JoinedRow, JoinedStatus};
 use cfgserver_state::keepers::{StreamCheckReport, add_counts};
 use clap::Args;
 

@@ -14,10 +14,10 @@ use cfgserver_client::login::{ClientCredentials, ClusterClient};
 use cfgserver_client::replies::{Fields, list};
 use cfgserver_client::terminal::say;
 use cfgserver_io::{complain, net};
-use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, HostPort, Setting, text};
+use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_redis::{Link, LinkError, request};
 use futures_util::future::join_all;
 

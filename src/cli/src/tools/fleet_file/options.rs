@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use cfgserver_client::login::ClusterClient;
-use cfgserver_leader::fleet::{ALLOW_REVERT, BESIDE_SENTINELS};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, DurationMs, Revision, parse_duration};
+use cfgserver_protocol::{ALLOW_REVERT, BESIDE_SENTINELS};
 use clap::Args;
 
 pub const HELP: &str = "\

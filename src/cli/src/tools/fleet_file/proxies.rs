@@ -10,10 +10,10 @@ mod servers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_agent::proxy_file::{FilePool, ProxyServer};
-use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, differences};
 use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig, moved_fraction};
 use cfgserver_model::{Address, CollectMap, GroupName, ValueChange};
+use cfgserver_protocol::Fleet;
 use same_name::classify;
 use servers::ServerIndex;
 pub use servers::{ImportContext, ServerInfoReply};

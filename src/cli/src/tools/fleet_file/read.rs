@@ -8,12 +8,12 @@ mod redis_clusters;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::settings::{INHERIT, SettingValueKind};
 use cfgserver_model::text::closest;
 use cfgserver_model::{
     Address, GroupName, Network, NetworkError, OrderBy, Setting, SettingOverrides, redis_settings, text as encoding,
 };
+use cfgserver_protocol::Fleet;
 use toml::de::{DeTable, DeValue};
 
 use super::table::{self, TomlEntry, entries, text, texts};

@@ -9,19 +9,19 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use bytes::Bytes;
-use cfgserver_client::ask;
-use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, FLEET_TIMEOUT, NodeClient, block_on};
+use cfgserver_client::ask::{
+    self, EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, FLEET_TIMEOUT, NodeClient, block_on,
+};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{NOTHING_DONE, confirm, read_file, say, say_sanitized};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
-use cfgserver_leader::fleet::{
-    ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, PendingInstanceChange, RefusalCode,
-};
+use cfgserver_leader::fleet::{FleetPlan, FleetPlanLine, FleetRefusal, PendingInstanceChange, RefusalCode};
 use cfgserver_leader::planned_work::{PlannedStatus, SplitPhase};
 use cfgserver_model::text::{count_have, shell};
 use cfgserver_model::{DurationMs, GroupName, HostPort, Timestamp};
+use cfgserver_protocol::{ALLOW_REVERT, Fleet, FleetRequest};
 use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;

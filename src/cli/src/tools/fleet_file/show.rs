@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use cfgserver_client::terminal::unless_zero;
-use cfgserver_leader::fleet::{
-    ALLOW_REVERT, FleetPlan, FleetPlanLine, FleetRefusal, KeptDrift, describe_sentinels, discard_options,
-};
+use cfgserver_leader::fleet::{FleetPlan, FleetPlanLine, FleetRefusal, KeptDrift, describe_sentinels, discard_options};
 use cfgserver_leader::planned_work::MOVES_AT_ONCE;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::text::{count, count_with_verb, format_large_size};
 use cfgserver_model::{Address, GroupMode, GroupName, ValueChange};
+use cfgserver_protocol::ALLOW_REVERT;
 
 use super::table::row;
 

@@ -9,9 +9,9 @@ mod save;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::pools::{ClientRange, PoolConfig, PoolName, PoolServer};
 use cfgserver_model::{CollectMap, GroupName, SettingOverrides, redis_settings};
+use cfgserver_protocol::{Fleet, FleetGroup};
 use document::FleetDocument;
 use edit::{ListSlot, arrange, arrange_sections, find, find_mut, keys, remove, set, set_endpoints};
 pub use save::update_files;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer};
 use cfgserver_model::settings::{self, SettingDisplayValue, TABLE};
 use cfgserver_model::{
     CollectMap, GroupConfig, GroupName, RedisClusterConfig, RedisClusterName, SettingOverrides, Timestamp, is_default,
     redis_settings,
 };
+use cfgserver_protocol::{Fleet, FleetGroup};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
 
 use crate::to_toml::number;

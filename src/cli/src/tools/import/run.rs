@@ -14,10 +14,10 @@ use cfgserver_client::replies::SENTINEL_PROBE_COMMAND;
 use cfgserver_client::terminal::{NOTHING_DONE, say};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
-use cfgserver_leader::fleet::BESIDE_SENTINELS;
 use cfgserver_model::access::Users;
 use cfgserver_model::settings::{MODE, mode_name};
 use cfgserver_model::{DurationMs, GroupMode};
+use cfgserver_protocol::BESIDE_SENTINELS;
 use cfgserver_redis::{Link, RedisReply, request};
 
 use super::{ImportJob, ImportOrigin, RemoteServer, UserImportPolicy, sentinel_files, tls_only, watching};

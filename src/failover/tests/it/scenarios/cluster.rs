@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    self, Action, FailoverOptions, Order, OrderFailure, OrderLinkError, PlannerInput, PlannerState, ResolvedHost,
+    self, Action, Order, OrderFailure, OrderLinkError, PlannerInput, PlannerState, ResolvedHost,
 };
 use cfgserver_model::{
     Address, ClockReading, Group, GroupId, Host, HostName, InstanceInfo, Instant, Node, NodeId, RunId, Sighting,
     Timestamp,
 };
+use cfgserver_protocol::FailoverOptions;
 use cfgserver_state::{Command, CommandOutcome, Entry, LEVEL, State};
 
 use super::points::{commit_point, order_point};

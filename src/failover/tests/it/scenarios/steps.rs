@@ -13,11 +13,12 @@
 //! cut NODE A | heal NODE A | lease yes|no | crash leader | crash nodes | crash at POINT | failover G | reset G | show G | next G
 //! ```
 
-use cfgserver_failover::planner::{self, FailoverOptions, PlannerState, StartStep};
+use cfgserver_failover::planner::{self, PlannerState, StartStep};
 use cfgserver_model::settings::{self, SettingValueKind};
 use cfgserver_model::{
     Address, AutoFailover, FailoverStage, GroupName, HostName, Setting, StartReport, StartRole, Timestamp,
 };
+use cfgserver_protocol::FailoverOptions;
 use cfgserver_state::{Command, CommandOutcome, ResetGroup, SharedSetting};
 
 use super::cluster::FakeCluster;

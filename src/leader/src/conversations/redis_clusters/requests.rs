@@ -8,7 +8,8 @@ use std::time::Duration;
 use cfgserver_model::{
     GroupConfig, InstanceConnectInfo, RedisCluster, RedisClusterName, RedisClusterSnapshot, RequestedBy, settings,
 };
-use cfgserver_redis_cluster::{ClusterAction, ClusterRequest, SlotFindings, check_request};
+use cfgserver_protocol::{ClusterAction, ClusterRequest, WriteError, WriteReply};
+use cfgserver_redis_cluster::{SlotFindings, check_request};
 use cfgserver_state::{Command, RedisClusterChange, Rejection, State};
 use tracing::info;
 
@@ -19,7 +20,6 @@ use super::slot_views::describe_open;
 use super::watch::step_input;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::{LeaderContext, all, visits, within};
-use crate::messages::{WriteError, WriteReply};
 
 /// Timeout for querying the instance named in `SENTINEL MONITOR`.
 const MONITOR_TIMEOUT: Duration = Duration::from_millis(500);

@@ -8,6 +8,7 @@ use cfgserver_model::{
     Address, BalanceMetric, ClusterNodeReport, ClusterShape, ClusterWork, GroupConfig, KnownNode, RedisCluster,
     RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, Revision, SlotGoal, SlotOptions, SlotSizes, SlotWork,
 };
+use cfgserver_protocol::FleetRequest;
 use cfgserver_redis_cluster::{ClusterSightings, PlannedSlots, known_nodes, needs_sizes, plan_bootstrap, plan_slots};
 use cfgserver_state::State;
 
@@ -16,7 +17,7 @@ use super::questions::{ClusterPoller, resolve_seeds};
 use super::sizes::measure;
 use super::watch::step_input;
 use crate::conversations::{LeaderContext, all};
-use crate::fleet::{FleetRequest, SeedDiscovery, seeds_to_query};
+use crate::fleet::{SeedDiscovery, seeds_to_query};
 
 /// Queries the seeds of a fleet file. Returns their replies and the Redis Clusters that they belong
 /// to.

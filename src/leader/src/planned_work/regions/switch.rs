@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{JoinedPair, PoolName};
 use cfgserver_model::text::{count, count_with_verb};
-use cfgserver_model::{Address, ClockReading, DesiredPrimary, Group, GroupId, GroupName, Instant, is_default};
+use cfgserver_model::{Address, ClockReading, DesiredPrimary, Group, GroupId, Instant};
+use cfgserver_protocol::SwitchRequest;
 use cfgserver_state::{Regions, State};
 use serde::{Deserialize, Serialize};
 
@@ -16,26 +17,6 @@ use crate::planned_work::placement::may_lead;
 use crate::planned_work::plan::{by_restarts, proxies_follow};
 use crate::planned_work::watch::fleet::GroupedReasons;
 use crate::planned_work::{FleetObservations, InstanceSettings};
-
-/// Arguments of `CFG REGION SWITCH` and `CFG REGION HOME`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct SwitchRequest {
-    /// The region that gets the primaries.
-    pub to: String,
-    /// Whether each primary moves to its pool's home region instead of `to`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub home: bool,
-    /// Restricts the switch to these pools and to `groups`. If both are empty, all groups are
-    /// selected.
-    pub pools: BTreeSet<PoolName>,
-    pub groups: BTreeSet<GroupName>,
-    /// Dry run: only return the plan.
-    pub check: bool,
-    /// Whether to move the primaries that can move, even if others cannot.
-    pub partly: bool,
-    pub reason: String,
-}
 
 /// The reply to `CFG REGION SWITCH`: the planned moves and their impact, or the blockers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,24 +128,6 @@ pub fn check_switch(
         plan.refused = refusals(state, &moving, seen, times.wall);
     }
     (plan, wishes)
-}
-
-impl SwitchRequest {
-    /// Returns the target region of a group's primary; `None` if the request does not select this
-    /// group.
-    pub fn region_for<'a>(&'a self, state: &'a State, group: &Group) -> Option<&'a str> {
-        let is_all = self.pools.is_empty() && self.groups.is_empty();
-        let in_pool = || state.pools_of(&group.name).iter().any(|pool| self.pools.contains(pool));
-        // A group of a joined pool stays in its region, unless the request names it.
-        if !self.groups.contains(&group.name) && state.joined_of(&group.name).is_some() {
-            return None;
-        }
-        match is_all || self.groups.contains(&group.name) || in_pool() {
-            true if self.home => state.home_of(&group.name),
-            true => Some(&self.to),
-            false => None,
-        }
-    }
 }
 
 /// Returns the selected groups, each with its target region. Fails for names that are unknown or

@@ -9,6 +9,7 @@ use cfgserver_model::text::{count, count_with_verb, data_size, format_duration, 
 use cfgserver_model::{
     Address, ClockReading, DurationMs, Group, Instant, RegionTakeover, Timestamp, Verdict, is_default,
 };
+use cfgserver_protocol::TakeoverRequest;
 use cfgserver_state::{Regions, State};
 use serde::{Deserialize, Serialize};
 
@@ -20,19 +21,6 @@ use crate::planned_work::{FleetObservations, WaitReason};
 
 /// How long a takeover lets groups whose primaries are down fail over out of the lost region.
 const TAKEOVER_MS: DurationMs = 60 * 60_000;
-
-/// Arguments of `CFG REGION TAKEOVER`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct TakeoverRequest {
-    /// The region that takes over.
-    pub to: String,
-    /// The region that is lost.
-    pub lost: String,
-    /// Dry run: only return the plan.
-    pub check: bool,
-    pub reason: String,
-}
 
 /// The reply to `CFG REGION TAKEOVER`: the expected failovers and data loss, or the blockers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

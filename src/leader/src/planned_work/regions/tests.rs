@@ -7,6 +7,7 @@ use cfgserver_model::{
     Address, ClockReading, DesiredPrimary, GroupId, GroupName, InstanceInfo, Instant, Lineage, Member, PlannedWorkMode,
     ReplicaLine, Role, Sighting, Timestamp, Verdict,
 };
+use cfgserver_protocol::{SwitchRequest, TakeoverRequest};
 use cfgserver_state::{
     AppliedFile, Command, CommandOutcome, Entry, FleetChange, LEVEL, PlannedWorkChange, State, apply,
 };

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{Address, GroupId, GroupMode, RedisClusterName, RedisClusterSnapshot, Setting, Sighting};
+use cfgserver_protocol::{BalanceRequest, DrainRequest};
 use cfgserver_redis_cluster::testing::{ClusterTestCase, MockCluster, check, host};
 
-use crate::planned_work::{BalanceRequest, DrainRequest, FleetObservations, check_balance, check_drain};
+use crate::planned_work::{FleetObservations, check_balance, check_drain};
 
 impl FleetObservations for MockCluster {
     fn sightings(&self, _: GroupId) -> BTreeMap<Address, Sighting> {

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
 use cfgserver_model::{InstanceInfo, PlannedWorkMode, ReplicaLine, Role, RunId, ServerRelease, Timestamp};
+use cfgserver_protocol::DrainRequest;
 use cfgserver_state::{CommandOutcome, Entry, LEVEL, NewDrain, SwitchProof, apply};
 
 use super::*;
 use crate::planned_work::instances::GroupView;
-use crate::planned_work::{DrainBlocker, DrainBlockerKind, DrainPlan, DrainRequest, PlannedRow, check_drain};
+use crate::planned_work::{DrainBlocker, DrainBlockerKind, DrainPlan, PlannedRow, check_drain};
 
 mod next_primary;
 mod silent_proxies;

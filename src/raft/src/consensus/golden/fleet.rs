@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_leader::fleet::{Fleet, FleetGroup, FleetRequest};
 use cfgserver_model::pools::{ClientRights, Pool, PoolConfig, PoolName, PoolServer, ServerName};
 use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig};
 use cfgserver_model::{Group, GroupOverrides, ReadOverride, Setting, SettingOverrides, Timestamp};
+use cfgserver_protocol::{Fleet, FleetGroup, FleetRequest};
 use cfgserver_state::proxies::{ObservedProxy, ProxyReport, ProxyRequest, ProxyState};
 use cfgserver_state::{
     AppliedFile, AppliedGroup, Command, FleetChange, NewGroup, OwnSettingsChange, PoolChange, State, StateHeader,

@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::Timestamp;
 use cfgserver_model::pools::{JoinedPair, JoinedPoolsRecord, PoolName, StreamCheck};
-use cfgserver_relay::{JoinedAction, JoinedRequest};
+use cfgserver_protocol::{FleetRequest, JoinedAction, JoinedRequest, PlannedRequest};
 use cfgserver_state::{AppliedJoined, Command, FleetChange, JoinedChange, StateHeader};
 use cfgserver_test_support::golden::Book;
 

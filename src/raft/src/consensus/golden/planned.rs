@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_leader::planned_work::{
-    DrainRequest, MembersRequest, MembershipAction, PlannedRequest, SwitchRequest, TakeoverRequest,
-};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
     DesiredPrimary, Drain, DrainStage, DrainedPrimary, FailoverRegion, FormerMember, GroupId, JoiningInstance,
     Membership, PlannedWorkMode, RegionTakeover, ReplicasListed, Setting, Timestamp,
+};
+use cfgserver_protocol::{
+    DrainRequest, MembersRequest, MembershipAction, PlannedRequest, SwitchRequest, TakeoverRequest,
 };
 use cfgserver_state::{
     Command, DesiredMembers, FleetChange, MembersChange, NewDrain, PlannedWorkChange, State, StateHeader, decode_exact,

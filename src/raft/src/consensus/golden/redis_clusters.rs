@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::{
     AbortedSlotWork, BalanceMetric, ClusterNodeId, ClusterShape, ClusterWork, DesiredShardPrimary, GroupMode,
     JoiningNode, KnownNode, KnownNodes, MigrationOptions, NodeReplacement, PromotionKind, RedisCluster,
     RedisClusterConfig, RedisClusterRecovery, ReplaceAfter, Setting, ShardLoss, ShardMove, ShardMoveBackoff, SlotBatch,
     SlotGoal, SlotMove, SlotOptions, SlotPlan, SlotRoute, SlotWork, SlotWorkAbort, Slots, Timestamp,
 };
-use cfgserver_redis_cluster::{ClusterAction, ClusterRequest, MissingReport};
+use cfgserver_protocol::{ClusterAction, ClusterRequest, FleetRequest, MissingReport, PlannedRequest};
 use cfgserver_state::{AppliedRedisCluster, Command, FleetChange, PlannedWorkChange, RedisClusterChange, State};
 use cfgserver_test_support::golden::Book;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_leader::rollout::SettingsQuery;
 use cfgserver_model::Timestamp;
+use cfgserver_protocol::SettingsQuery;
 use cfgserver_state::{CanaryGroup, Command, Rollout, RolloutOptions, RolloutStage, RolloutUpdate};
 
 use super::values::{name, v4, v6};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_failover::detection::{Vote, VoteAck, VoteReport, VoteVerdict};
 use cfgserver_model::{GroupId, VoteKey};
+use cfgserver_protocol::{Vote, VoteAck, VoteReport, VoteVerdict};
 
 use super::values::{run_id, v4, v6};
 

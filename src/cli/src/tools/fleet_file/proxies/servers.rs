@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_agent::proxy_file::ProxyServer;
-use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, ServerName};
 use cfgserver_model::{Address, CollectMap, GroupName, InstanceInfo, Role};
+use cfgserver_protocol::Fleet;
 
 /// Inputs of a proxy import other than the proxy files: existing groups, DNS results and `INFO`
 /// replies.

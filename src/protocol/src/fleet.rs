@@ -173,38 +173,38 @@ impl Fleet {
 }
 
 impl FleetRequest {
-    pub(super) fn covers_pool(&self, pool: &PoolName) -> bool {
+    pub fn covers_pool(&self, pool: &PoolName) -> bool {
         let mut joined = self.fleet.joined.iter();
         self.covers(pool.as_str()) || joined.any(|(name, pools)| pools.contains(pool) && self.covers(name.as_str()))
     }
 
     /// Whether the request selects a group, by name or through a selected pool.
-    pub(super) fn covers_group(&self, group: &GroupName) -> bool {
+    pub fn covers_group(&self, group: &GroupName) -> bool {
         let serves = |pool: &PoolConfig| pool.servers.iter().any(|server| server.group == *group);
         let mut pools = self.fleet.pools.iter();
         self.covers(group.as_str()) || pools.any(|(name, pool)| self.covers_pool(name) && serves(pool))
     }
 
     /// Whether the request selects only settings: no pools, new groups or instances.
-    pub(super) fn is_about_settings(&self) -> bool {
+    pub fn is_about_settings(&self) -> bool {
         let names = self.fleet.pools.keys().map(PoolName::as_str);
         let mut names = names.chain(self.fleet.groups.keys().map(GroupName::as_str));
         self.only.iter().any(|only| only == ONLY_SETTINGS) && !names.any(|name| name == ONLY_SETTINGS)
     }
 
     /// Whether the request selects only some pools or groups.
-    pub(super) fn is_partial(&self) -> bool {
+    pub fn is_partial(&self) -> bool {
         self.names().next().is_some()
     }
 
     /// Returns the names of the selected pools and groups. Empty means all.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         let is_name = !self.is_about_settings();
         let names = self.only.iter().map(String::as_str);
         names.filter(move |name| is_name || *name != ONLY_SETTINGS)
     }
 
-    pub(super) fn covers(&self, name: &str) -> bool {
+    pub fn covers(&self, name: &str) -> bool {
         !self.is_partial() || self.names().any(|only| only == name)
     }
 }

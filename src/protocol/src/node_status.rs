@@ -1,0 +1,183 @@
+//! The status of a node, and its view of the others.
+
+use std::net::SocketAddr;
+
+use cfgserver_model::access::Users;
+use cfgserver_model::release::Release;
+use cfgserver_model::{CertificateExpiry, DurationMs, Histogram, Instant, MyId, NodeId, NodeWarnings, Term};
+
+/// A node's role in Raft.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RaftRole {
+    Leader,
+    /// Follows a leader, or waits for one.
+    #[default]
+    Follower,
+    Candidate,
+    /// Receives the log without a vote.
+    Learner,
+}
+
+/// Status of this node, and its view of the cluster.
+#[derive(Clone, Debug, Default)]
+pub struct NodeStatus {
+    pub id: NodeId,
+    /// The id returned by `SENTINEL MYID`.
+    pub my_id: MyId,
+    /// The node's run id: 40 hex digits, new at each start.
+    pub run_id: String,
+    /// The listen address, as `ip:port`.
+    pub listen: String,
+    pub process_id: u32,
+    /// Configuration file; empty when there is none.
+    pub config_file: String,
+    pub executable: String,
+    /// Whether clients are forbidden to configure scripts.
+    pub denies_scripts: bool,
+    /// Whether remote clients are read-only until they authenticate with a password.
+    pub protected: bool,
+    /// How long a write may wait for a leader.
+    pub write_ms: DurationMs,
+    pub role: RaftRole,
+    /// The current leader, if this node knows one.
+    pub leader: Option<NodeId>,
+    pub term: Term,
+    /// Whether this node is Raft's leader, but may send no orders right now.
+    pub lacks_lease: bool,
+    /// Index of the last applied entry; 0 when there is none.
+    pub last_applied: u64,
+    /// Index of the last entry in the log.
+    pub last_log: u64,
+    /// Milliseconds since the leader was last known to be in contact with a majority. On a
+    /// follower, this is the time since the leader's last message. `None` if never.
+    pub contact_ms: Option<DurationMs>,
+    /// The other nodes, as far as this one knows them. Acks are known on the leader only.
+    pub peers: Vec<PeerStatus>,
+    /// Whether the node is ready for lookups: it has applied the commit index that the first leader
+    /// reported, or no leader has reported one within the grace period.
+    pub ready: bool,
+    /// Since when lookups have been refused, because the node is configured not to answer without
+    /// contact to a majority.
+    pub out_of_contact: Option<Instant>,
+    /// Whether the node knows of no leader with a majority, so that its state may be stale.
+    pub cut_off: bool,
+    /// Since when this node has withheld verdicts after a recent stall (`sentinel_tilt`).
+    pub stalled_since: Option<Instant>,
+    /// Latency of the instances' PING replies since this node started.
+    pub probe_latency: Histogram,
+    /// When the process started.
+    pub started: Instant,
+    pub certificates: CertificateExpiry,
+    /// Free space for the data directory, in bytes; `None` while unknown.
+    pub disk_free: Option<u64>,
+    /// Whether disk space is too low, so that the node refuses client writes, or even log entries.
+    pub lacks_room: bool,
+    pub complaints: NodeWarnings,
+}
+
+impl NodeStatus {
+    /// Whether this node is the leader and has a majority, without which it can change nothing.
+    pub fn leads(&self) -> bool {
+        self.role == RaftRole::Leader && self.leader == Some(self.id)
+    }
+
+    /// Whether this node currently answers lookups.
+    pub fn answers(&self) -> bool {
+        self.ready && self.out_of_contact.is_none()
+    }
+
+    /// Returns the cfgserver version of a node, including this one; `None` until it has reported
+    /// one.
+    pub fn release_of(&self, id: NodeId) -> Option<Release> {
+        let is_peer = |peer: &&PeerStatus| peer.id == id;
+        if id == self.id {
+            Some(Release::CURRENT)
+        } else {
+            self.peers.iter().find(is_peer)?.release
+        }
+    }
+
+    /// Returns a warning about what remote clients may do without a password. `None` if they cannot
+    /// connect or must authenticate.
+    pub fn exposure(&self, users: &Users) -> Option<&'static str> {
+        let listen = self.listen.parse::<SocketAddr>();
+        let is_reachable = listen.is_ok_and(|listen| !listen.ip().to_canonical().is_loopback());
+        if !is_reachable || !users.default_user().is_open() {
+            return None;
+        }
+        Some(if self.protected {
+            "clients on other machines can read without a password"
+        } else {
+            "clients on other machines can do all that the user 'default' may do, without a password"
+        })
+    }
+
+    /// Whether every peer has either answered or been marked down.
+    pub fn knows_peers(&self) -> bool {
+        self.peers.iter().all(|peer| peer.contact_ms.is_some() || peer.down)
+    }
+}
+
+/// Another node as this node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// The peer's node id.
+    pub id: NodeId,
+    /// Index of the last log entry that the peer is known to have. Set on the leader only.
+    pub matched: Option<u64>,
+    /// Milliseconds since the peer's last message; `None` if it never sent one.
+    pub contact_ms: Option<DurationMs>,
+    /// Whether the peer has been unreachable for too long. For one that never answered, the time
+    /// counts from when this node learned of it.
+    pub down: bool,
+    /// Whether the peer answers, but cannot connect to this node. Its votes do not arrive here.
+    pub cannot_call: bool,
+    /// The peer's cfgserver version; `None` until it has reported one.
+    pub release: Option<Release>,
+    /// Whether the peer is low on disk space.
+    pub lacks_room: bool,
+    /// Problems that the peer reports about itself. Empty for versions before 0.4.0.
+    pub complaints: NodeWarnings,
+    /// Whether the peer is in protected mode; `None` until it has reported that.
+    pub protected: Option<bool>,
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::access::{AclRule, PermissiveVocabulary, UserName};
+
+    use super::*;
+
+    #[test]
+    fn a_port_is_exposed_to_other_machines_as_long_as_no_password_is_needed() {
+        let exposure = |listen: &str, protected, users: &Users| {
+            let listen = listen.to_owned();
+            let status = NodeStatus {
+                listen,
+                protected,
+                ..NodeStatus::default()
+            };
+            status.exposure(users).map(|warning| warning.contains("can read"))
+        };
+        let open = Users::default();
+        for (listen, exposed) in [
+            ("127.0.0.1:1", None),
+            ("[::1]:1", None),
+            ("0.0.0.0:1", Some(false)),
+            ("10.0.0.1:1", Some(false)),
+            ("[::]:1", Some(false)),
+        ] {
+            assert_eq!(exposure(listen, false, &open), exposed, "{listen}");
+        }
+        assert_eq!(exposure("0.0.0.0:1", true, &open), Some(true));
+        let mut closed = Users::default();
+        let off = closed.preview_rules(
+            &UserName::default(),
+            &[AclRule::new(b"off").unwrap()],
+            &PermissiveVocabulary,
+        );
+        closed.put(UserName::default(), off.unwrap());
+        assert_eq!(exposure("0.0.0.0:1", false, &closed), None);
+    }
+}
