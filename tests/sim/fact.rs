@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_leader::planned_work::Visit;
+use cfgserver_maintenance::planned_work::Visit;
 use cfgserver_model::{Address, Event, FailoverKind, GroupId, GroupName, NodeId, RunId, Term};
 use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_state::{Command, CommandOutcome, State};

@@ -9,7 +9,7 @@ mod switch_counts;
 
 use std::sync::Arc;
 
-use cfgserver_leader::rollout::SettingsReport;
+use cfgserver_maintenance::rollout::SettingsReport;
 use cfgserver_model::access::LoggedDenial;
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{AnnounceMode, ClockReading, Instant, Node, NodeId, Revision, Sightings};

@@ -1,9 +1,6 @@
 //! The Raft leader's fleet-wide logic.
 //!
 //! - [`leadership`]: runs the failover planner for all groups
-//! - [`planned_work`], [`rollout`]: drains, splits, membership changes, and rollouts of Redis
-//!   settings
-//! - [`fleet`]: compares a fleet file with the live fleet
 //! - [`conversations`]: the exchanges with Redis instances, step by step
 //!
 //! Pure code: no clock, socket, disk, task or random number. All input and output goes through traits that the node
@@ -11,7 +8,4 @@
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines
 
 pub mod conversations;
-pub mod fleet;
 pub mod leadership;
-pub mod planned_work;
-pub mod rollout;

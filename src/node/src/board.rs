@@ -30,7 +30,7 @@ use cfgserver_api::status::{LoadHistory, MapCache};
 use cfgserver_api::view::{self, LeaderView, LocalKnowledge, SwitchCounts};
 pub use cfgserver_failover::probing::SightingChange;
 use cfgserver_io::{lock, runtime, watch};
-use cfgserver_leader::rollout::{RolloutView, SettingsCache, SettingsReport, desired_settings};
+use cfgserver_maintenance::rollout::{RolloutView, SettingsCache, SettingsReport, desired_settings};
 use cfgserver_model::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use cfgserver_model::{
     Address, ClockReading, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, NodeWarnings,

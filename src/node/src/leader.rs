@@ -40,7 +40,7 @@ use cfgserver_io::watchdog::Pulse;
 use cfgserver_io::{Guard, lock};
 use cfgserver_leader::conversations::{FormerClients, OrderLinks};
 use cfgserver_leader::leadership::TermVotes;
-use cfgserver_leader::planned_work::PlannedStatus;
+use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Instant, NodeId};
 use cfgserver_protocol::WriteError;
 use cfgserver_raft::consensus::LeaderApi;

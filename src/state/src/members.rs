@@ -1,6 +1,6 @@
 //! Applies planned membership changes: instances that join and leave groups.
 //!
-//! Preflight checks and the choice of the next step are in `cfgserver_leader::planned_work`. This
+//! Preflight checks and the choice of the next step are in `cfgserver_maintenance::planned_work`. This
 //! module rechecks only what must hold regardless of changes since the step was planned.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Applies changes of planned work: pausing and resuming it, host drains, and primary placement
 //! goals.
 //!
-//! Preflight checks and the next step of a drain are in `cfgserver_leader::planned_work`. This
+//! Preflight checks and the next step of a drain are in `cfgserver_maintenance::planned_work`. This
 //! module rechecks only what concurrent requests could violate.
 
 use std::collections::{BTreeMap, BTreeSet};

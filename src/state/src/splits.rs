@@ -1,7 +1,7 @@
 //! Applies splits, in which some servers of a pool move to a new group together with their keys.
 //!
-//! `cfgserver_leader::fleet` decides which servers may be split off, and
-//! `cfgserver_leader::planned_work` chooses the next step.
+//! `cfgserver_maintenance::fleet` decides which servers may be split off, and
+//! `cfgserver_maintenance::planned_work` chooses the next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

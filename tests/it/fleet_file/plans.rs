@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, show_refusal};
-use cfgserver_leader::fleet::{
+use cfgserver_maintenance::fleet::{
     FleetPlan, FleetPlanInput, FleetPlanLine, GroupSample, InstancePlanInfo, ObservedSentinels, plan,
 };
-use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstanceInfo};
+use cfgserver_maintenance::planned_work::{JoinRequirements, JoiningInstanceInfo};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
-use cfgserver_leader::fleet::InstancePlanInfo;
-use cfgserver_leader::rollout::ObservedSettings;
+use cfgserver_maintenance::fleet::InstancePlanInfo;
+use cfgserver_maintenance::rollout::ObservedSettings;
 use cfgserver_state::{Command, FleetChange, RolloutStage, RolloutUpdate};
 
 use super::plans::{Cluster, request};

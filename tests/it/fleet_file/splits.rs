@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan};
-use cfgserver_leader::fleet::{FleetPlanLine, GroupSample};
+use cfgserver_maintenance::fleet::{FleetPlanLine, GroupSample};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{Address, GroupName, Member, RunId, ServerRelease};
 use cfgserver_protocol::FleetRequest;

@@ -3,7 +3,7 @@
 //! wanted, or the reason is shown.
 
 use cfgserver_failover::planner::Order;
-use cfgserver_leader::planned_work::MembersPhase;
+use cfgserver_maintenance::planned_work::MembersPhase;
 use cfgserver_model::{Group, GroupId, Lineage, Member, Membership, PlannedWorkMode};
 use cfgserver_state::{Command, CommandOutcome, MembersChange, PlannedWorkChange, State};
 

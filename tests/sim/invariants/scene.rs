@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_leader::planned_work::PlannedStatus;
+use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Address, Group, GroupId, InstanceInfo, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_leader::planned_work::SplitRow;
+use cfgserver_maintenance::planned_work::SplitRow;
 use cfgserver_model::pools::SplitStage;
 use cfgserver_model::{Address, GroupId};
 use cfgserver_state::{Command, CommandOutcome, PlannedWorkChange, SplitChange, State};

@@ -16,7 +16,7 @@ use std::task::{Poll, Waker};
 use cfgserver_failover::planner::{OrderFailure, ResolvedHost};
 use cfgserver_leader::conversations::{self, JobDone, ScanConnection};
 use cfgserver_leader::leadership::{ConnectionEvent, ConnectionId, ConnectionJob};
-use cfgserver_leader::planned_work::{CleanupBatch, CleanupResult, Visit, VisitOrder};
+use cfgserver_maintenance::planned_work::{CleanupBatch, CleanupResult, Visit, VisitOrder};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Term};
 use cfgserver_protocol::{FleetRequest, PlannedRequest, WriteError, WriteReply};

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{ClusterWatch, FormerClients, LeaderContext, LeaderObservations, OrderLinks};
-use cfgserver_leader::planned_work::{PlannedStep, PlannedWorkReconciler};
-use cfgserver_leader::rollout::SettingsCache;
+use cfgserver_maintenance::planned_work::{PlannedStep, PlannedWorkReconciler};
+use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::locks::{Guard, lock};
 use cfgserver_model::{
     Address, ClockReading, GroupId, HostName, Instant, NodeId, RedisClusterName, RequestedBy, Sighting, Sightings,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_api::status::{GroupStatus, StatusInput};
-use cfgserver_leader::planned_work::PlannedStatus;
+use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Address, Group, GroupId, Instant, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 

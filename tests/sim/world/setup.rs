@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_leader::fleet::{FleetPlanInput, InstancePlanInfo, plan};
-use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstances};
+use cfgserver_maintenance::fleet::{FleetPlanInput, InstancePlanInfo, plan};
+use cfgserver_maintenance::planned_work::{JoinRequirements, JoiningInstances};
 use cfgserver_model::{
     Address, ClusterId, FailoverRegion, GroupMode, GroupName, HostName, IdentityPolicy, InstanceFiles, Lineage,
     NodeRole, Setting,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use cfgserver_leader::planned_work::PlannedStatus;
+use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, PlannedWorkMode, RedisCluster, Timestamp, parse_duration};
 use cfgserver_protocol::{DrainRequest, PlannedRequest, Write, WriteReply};

@@ -1,7 +1,7 @@
 //! CFG PLAN, CFG APPLY and CFG FLEET: the server side of `cfgserver plan`, `apply` and `export`.
 
 use bytes::Bytes;
-use cfgserver_leader::fleet::{KnownFleet, current_fleet};
+use cfgserver_maintenance::fleet::{KnownFleet, current_fleet};
 use cfgserver_model::resp::Reply;
 use cfgserver_protocol::{Fleet, FleetRequest, Write};
 use cfgserver_state::sentinel::errors;

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use cfgserver_leader::planned_work::DrainPhase;
+use cfgserver_maintenance::planned_work::DrainPhase;
 use cfgserver_model::Drain;
 use cfgserver_model::text::{count, count_are, count_have, format_duration, until};
 

@@ -1,7 +1,7 @@
 //! Redis instance settings in the fleet status. Only the leader polls them, so its report is
 //! fetched separately and added afterwards.
 
-use cfgserver_leader::rollout::SettingsReport;
+use cfgserver_maintenance::rollout::SettingsReport;
 use cfgserver_model::text::{count, count_with_verb, format_duration, shell};
 use cfgserver_state::RolloutStage;
 
@@ -90,7 +90,7 @@ impl FleetStatus {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_leader::rollout::SettingDifference;
+    use cfgserver_maintenance::rollout::SettingDifference;
     use cfgserver_model::{GroupName, Timestamp};
     use cfgserver_state::{Rollout, RolloutOptions};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_leader::fleet::may_be_in_file;
+use cfgserver_maintenance::fleet::may_be_in_file;
 use cfgserver_model::{Address, Group, GroupName, Node, NodeId, OrderBy, settings};
 use cfgserver_protocol::JoinedRow;
 use cfgserver_state::{Regions, State, Zones};

@@ -1,7 +1,7 @@
 //! Completes a node's status document with data that only the leader has, such as the proxies,
 //! using follow-up requests.
 
-use cfgserver_leader::planned_work::DrainPlan;
+use cfgserver_maintenance::planned_work::DrainPlan;
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_state::keepers::KeeperRow;
 use cfgserver_state::proxies::UnroutedRow;

@@ -1,6 +1,6 @@
 //! `cfgserver changes`, `failover`, `drain`, `undrain`, `balance`, `region`, `joined`, `redis-cluster` and `forget-proxy`: planned work.
 //!
-//! Computing and formatting the remaining work is in `cfgserver_leader::planned_work`.
+//! Computing and formatting the remaining work is in `cfgserver_maintenance::planned_work`.
 
 mod drain;
 mod failover;

@@ -8,7 +8,7 @@
 //! nutcracker.yml  --proxies--> Fleet --write--> fleet.toml
 //! ```
 //!
-//! Planning is in `cfgserver_leader::fleet`. The node computes the plan and queries the instances.
+//! Planning is in `cfgserver_maintenance::fleet`. The node computes the plan and queries the instances.
 
 mod follow;
 mod import_files;

@@ -7,14 +7,14 @@
 //!
 //! `--list` prints the settings that a fleet file supports, without contacting a node.
 //!
-//! The comparison is in `cfgserver_leader::rollout`. The leader queries the instances.
+//! The comparison is in `cfgserver_maintenance::rollout`. The leader queries the instances.
 
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, FLEET_TIMEOUT, block_on, parse_document};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::replies::printable;
 use cfgserver_client::terminal::{say, say_sanitized, unless_zero};
 use cfgserver_io::complain;
-use cfgserver_leader::rollout::{FleetConfig, SurveyedInstance, ValueRow};
+use cfgserver_maintenance::rollout::{FleetConfig, SurveyedInstance, ValueRow};
 use cfgserver_model::redis_settings::{self, RedisSetting};
 use cfgserver_model::text::{count, count_are};
 use clap::Args;
@@ -145,7 +145,7 @@ fn places(value: &ValueRow) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_leader::rollout::SettingRow;
+    use cfgserver_maintenance::rollout::SettingRow;
     use cfgserver_model::GroupName;
 
     use super::*;

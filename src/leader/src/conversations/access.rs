@@ -1,16 +1,16 @@
 //! Reads the users and passwords of instances, and determines which credentials a joining instance
 //! lacks.
 //!
-//! The replies are evaluated in `crate::planned_work`.
+//! The replies are evaluated in `cfgserver_maintenance::planned_work`.
 
 use bytes::Bytes;
+use cfgserver_maintenance::planned_work::{AccessConfig, AccessSetup, JoinTarget};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Address, InstanceConnectInfo};
 use futures_util::future::join;
 
 use crate::conversations::{LeaderContext, QUERY_TIMEOUT, Request};
-use crate::planned_work::{AccessConfig, AccessSetup, JoinTarget};
 
 /// Whether to also send trial commands that test what the nodes may change on the instance.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Handles `CFG BALANCE` on the leader: runs the preflight checks and commits the placement goals
 //! to the log.
 
+use cfgserver_maintenance::planned_work::check_balance;
 use cfgserver_model::RequestedBy;
 use cfgserver_protocol::{BalanceRequest, WriteError, WriteReply};
 use cfgserver_state::Command;
@@ -9,7 +10,6 @@ use tracing::info;
 use super::redis_clusters::fresh_snapshots;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::{LeaderContext, LeaderObservations};
-use crate::planned_work::check_balance;
 
 /// Plans a rebalance and, unless the request is a dry run, commits a placement goal for each
 /// primary that has to move.

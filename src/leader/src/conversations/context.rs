@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cfgserver_failover::planner::Order;
+use cfgserver_maintenance::planned_work::FleetObservations;
+use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::locks::Guard;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
@@ -22,8 +24,6 @@ use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
 use crate::conversations::OrderLinks;
-use crate::planned_work::FleetObservations;
-use crate::rollout::SettingsCache;
 
 /// Client hosts of each former primary, with the state revision at which the instance was queried.
 pub type FormerClients = BTreeMap<Address, (Revision, BTreeSet<IpAddr>)>;

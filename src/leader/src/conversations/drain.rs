@@ -1,12 +1,13 @@
 //! Handles `CFG DRAIN` on the leader: reads the instance settings that determine the impact of a
 //! reboot, and commits the drain.
 //!
-//! The preflight checks and the steps of a drain are in `crate::planned_work`.
+//! The preflight checks and the steps of a drain are in `cfgserver_maintenance::planned_work`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cfgserver_maintenance::planned_work::{DrainBlocker, DrainBlockerKind, InstanceSettings, check_drain};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, CollectMap, Group, GroupId, HostName, InstanceConnectInfo, Node, OrderBy, RequestedBy};
 use cfgserver_protocol::{DrainRequest, WriteError, WriteReply};
@@ -16,7 +17,6 @@ use tracing::info;
 use super::redis_clusters::fresh_snapshots;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::{LeaderContext, LeaderObservations, QUERY_TIMEOUT, all};
-use crate::planned_work::{DrainBlocker, DrainBlockerKind, InstanceSettings, check_drain};
 
 /// Delay between requesting fresh INFO and rechecking a drain that was blocked for lack of a
 /// healthy replica.

@@ -1,11 +1,16 @@
 //! Handles `plan` and `apply` of a fleet file on the leader: queries the instances named in the
 //! file, and commits the change.
 //!
-//! The plan itself is computed in `crate::fleet`.
+//! The plan itself is computed in `cfgserver_maintenance::fleet`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::needs_upgrade;
+use cfgserver_maintenance::fleet::{
+    self, FleetPlan, FleetPlanInput, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, SeedDiscovery,
+};
+use cfgserver_maintenance::planned_work::JoiningInstances;
+use cfgserver_maintenance::rollout::ObservedSettings;
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::resp::{self, Reply};
 use cfgserver_model::{
@@ -23,11 +28,6 @@ use crate::conversations::rollout::{due_for_settings, read_settings, refresh_set
 use crate::conversations::{
     LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, all, host_names, instance_changes, key_scan,
 };
-use crate::fleet::{
-    self, FleetPlan, FleetPlanInput, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, SeedDiscovery,
-};
-use crate::planned_work::JoiningInstances;
-use crate::rollout::ObservedSettings;
 
 /// Maximum age of cached instance settings in small fleets. The age allowed grows with the number
 /// of groups.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use cfgserver_maintenance::planned_work::{FleetObservations, StaleReads, is_former_primary};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::text::count;
 use cfgserver_model::{
@@ -20,7 +21,6 @@ use crate::conversations::settings::change_settings;
 use crate::conversations::standing::open_beside;
 use crate::conversations::visits::fetch_info;
 use crate::conversations::{Fence, LeaderContext, LeaderObservations};
-use crate::planned_work::{FleetObservations, StaleReads, is_former_primary};
 
 /// Makes the pre-split primary the failover candidate if the operator allows old data, and either
 /// names it or the half has lost its data. Returns `None` if the request is an ordinary failover to

@@ -1,11 +1,14 @@
 //! Handles `CFG REPLICA ADD` and `REMOVE` on the leader: queries the instances and commits the
 //! desired membership.
 //!
-//! The preflight checks are in `crate::planned_work`; the join itself is in `visits`.
+//! The preflight checks are in `cfgserver_maintenance::planned_work`; the join itself is in `visits`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cfgserver_maintenance::planned_work::{
+    AccessConfig, JoinRequirements, JoiningInstanceInfo, JoiningInstances, check_members,
+};
 use cfgserver_model::replies::{QueryError, setting_value};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, CollectMap, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
@@ -18,7 +21,6 @@ use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::context::is_of_group;
 use crate::conversations::visits::read_info;
 use crate::conversations::{LeaderContext, all, host_names};
-use crate::planned_work::{AccessConfig, JoinRequirements, JoiningInstanceInfo, JoiningInstances, check_members};
 
 /// Checks a membership request and commits the group's desired instances.
 pub(super) async fn change(

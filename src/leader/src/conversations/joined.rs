@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cfgserver_maintenance::fleet::{JoinedInstance, instances_to_be_joined};
 use cfgserver_model::pools::{PERMISSIONS_SCRIPT, PoolName, StreamCheck};
 use cfgserver_model::resp::request;
 use cfgserver_model::{Address, DurationMs, RequestedBy, Timestamp};
@@ -13,7 +14,6 @@ use cfgserver_state::{Command, JoinedChange, Regions, State};
 
 use super::checked_change::CheckedChange;
 use super::{LeaderContext, QUERY_TIMEOUT, all};
-use crate::fleet::{JoinedInstance, instances_to_be_joined};
 
 const KEEPER_WAIT_MS: DurationMs = 4_000;
 const KEEPER_POLL_INTERVAL: Duration = Duration::from_millis(250);

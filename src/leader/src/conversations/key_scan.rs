@@ -1,9 +1,11 @@
 //! Scans a primary's keys: a sample before a split, and all of them afterwards, when each half
 //! deletes the other half's keys.
 //!
-//! `crate::planned_work` decides which keys are deleted and when a batch is scanned.
+//! `cfgserver_maintenance::planned_work` decides which keys are deleted and when a batch is scanned.
 
 use bytes::Bytes;
+use cfgserver_maintenance::fleet::GroupSample;
+use cfgserver_maintenance::planned_work::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, key_fate, may_delete};
 use cfgserver_model::replies::{OrderError, keys_per_database};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Group, InstanceConnectInfo, InstanceInfo, Term};
@@ -12,8 +14,6 @@ use cfgserver_state::State;
 use crate::conversations::drain::{logins, read_settings};
 use crate::conversations::standing::open_beside;
 use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
-use crate::fleet::GroupSample;
-use crate::planned_work::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, key_fate, may_delete};
 
 const OTHER_PROCESS: &str = "a different process is now running at this address";
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
+use cfgserver_maintenance::fleet::ObservedSentinels;
 use cfgserver_model::replies::{LinkError, OrderError};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
@@ -12,7 +13,6 @@ use cfgserver_model::{
 };
 use futures_util::future::BoxFuture;
 
-use crate::fleet::ObservedSentinels;
 use crate::leadership::OtherClusterNodes;
 
 /// A Redis command as a list of args.

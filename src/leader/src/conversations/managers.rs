@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cfgserver_maintenance::fleet::{ObservedSentinels, sentinel_conflict_warning};
 use cfgserver_model::{Group, GroupName, InstanceConnectInfo};
 use cfgserver_protocol::WriteError;
 
 use crate::conversations::{LeaderContext, QUERY_TIMEOUT, all};
-use crate::fleet::{ObservedSentinels, sentinel_conflict_warning};
 
 /// Fails if foreign Sentinels monitor the group.
 pub async fn check_no_foreign_sentinels(context: &dyn LeaderContext, name: &GroupName) -> Result<(), WriteError> {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use cfgserver_maintenance::planned_work::{check_switch, check_takeover};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{InstanceConnectInfo, RequestedBy};
 use cfgserver_protocol::{SwitchRequest, TakeoverRequest, WriteError, WriteReply};
@@ -12,7 +13,6 @@ use tracing::info;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::drain::{logins, read_settings};
 use crate::conversations::{LeaderContext, LeaderObservations};
-use crate::planned_work::{check_switch, check_takeover};
 
 /// Commits placement goals that move the primaries of groups to another region.
 pub(super) async fn switch(

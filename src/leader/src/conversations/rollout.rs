@@ -1,11 +1,14 @@
 //! Applies the desired Redis settings to instances during a rollout, and otherwise polls them
 //! periodically for drift.
 //!
-//! `crate::rollout` decides which group is changed when, and what stops a rollout.
+//! `cfgserver_maintenance::rollout` decides which group is changed when, and what stops a rollout.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use cfgserver_maintenance::rollout::{
+    DesiredSettings, ObservedSettings, RolloutEngine, RolloutStep, RolloutView, SettingsCache, desired_settings,
+};
 use cfgserver_model::{DurationMs, Group, InstanceConnectInfo, Instant, Term};
 use cfgserver_protocol::WriteReply;
 use cfgserver_state::{Command, CommandOutcome, RolloutStage, RolloutUpdate, State};
@@ -13,9 +16,6 @@ use tracing::{info, warn};
 
 use crate::conversations::settings::{read_replies, requests_for, unanswered};
 use crate::conversations::{LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, at_once, rollout_change};
-use crate::rollout::{
-    DesiredSettings, ObservedSettings, RolloutEngine, RolloutStep, RolloutView, SettingsCache, desired_settings,
-};
 
 /// Minimum interval between checks for a new rollout.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cfgserver_maintenance::rollout::{
+    DesiredSettings, ObservedSettings, RolloutEngine, RolloutTarget, SettingMismatch, SettingsUpdateResult,
+    desired_settings, may_change,
+};
 use cfgserver_model::redis_settings::{
     DISRUPTIVE_SETTINGS, SettingDisruption, disruptions_from_replies, new_disruptions,
 };
@@ -19,10 +23,6 @@ use tracing::{info, warn};
 use crate::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
 use crate::conversations::standing::{may_send_orders_to, open_beside};
 use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
-use crate::rollout::{
-    DesiredSettings, ObservedSettings, RolloutEngine, RolloutTarget, SettingMismatch, SettingsUpdateResult,
-    desired_settings, may_change,
-};
 
 /// Timeout for a settings change. `CONFIG REWRITE` may wait for a slow disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,10 +1,10 @@
 //! Reads and changes settings of an instance.
 
+use cfgserver_maintenance::rollout::{DesiredSettings, ObservedSettings, queried_settings};
 use cfgserver_model::replies::{OrderError, is_oom_error, with_rename_hint};
 use cfgserver_model::resp::{Reply, request};
 
 use crate::conversations::{Fence, InstanceConnection, Request};
-use crate::rollout::{DesiredSettings, ObservedSettings, queried_settings};
 
 /// The settings that match one pattern, with their values; or the error text of the instance.
 pub(super) type ConfigReply = Result<Vec<(String, String)>, String>;

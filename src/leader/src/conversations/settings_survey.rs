@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cfgserver_maintenance::rollout::{ConfigSurvey, FleetConfig, RolloutTarget, SettingsReport, SurveyedInstance};
 use cfgserver_model::resp::request;
 
 use crate::conversations::rollout::with_rollout_view;
 use crate::conversations::settings::pairs;
 use crate::conversations::{LeaderContext, all};
-use crate::rollout::{ConfigSurvey, FleetConfig, RolloutTarget, SettingsReport, SurveyedInstance};
 
 /// Timeout for reading all settings of an instance.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,11 +1,13 @@
 //! Visits: polls of and orders to non-members, which are either joining a group by planned work or
 //! have left one.
 //!
-//! `crate::planned_work` decides which instance is visited when, and whether an order may be
+//! `cfgserver_maintenance::planned_work` decides which instance is visited when, and whether an order may be
 //! written.
 
 use std::time::Duration;
 
+use cfgserver_maintenance::planned_work::{AccessSetup, StaleReads, Visit, VisitOrder, may_order};
+use cfgserver_maintenance::rollout::{SettingMismatch, desired_settings};
 use cfgserver_model::replies::{OrderError, QueryError, parse_info, setting_value};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{InstanceConnectInfo, InstanceInfo, Term};
@@ -14,8 +16,6 @@ use cfgserver_state::State;
 use crate::conversations::orders::send_order;
 use crate::conversations::rollout::read_settings;
 use crate::conversations::{Fence, LeaderContext, OrderConnection, Request, access, may_send_orders};
-use crate::planned_work::{AccessSetup, StaleReads, Visit, VisitOrder, may_order};
-use crate::rollout::{SettingMismatch, desired_settings};
 
 /// Timeout for connecting, and for INFO.
 pub(super) const VISIT_TIMEOUT: Duration = Duration::from_millis(1_000);

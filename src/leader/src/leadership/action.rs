@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use cfgserver_failover::planner::{Order, OrderFailure, OrderLinkError};
+use cfgserver_maintenance::planned_work::{CleanupBatch, Visit};
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, RunId, StartRole};
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::Command;
-
-use crate::planned_work::{CleanupBatch, Visit};
 
 /// An action for the driver to carry out, in the order emitted. `R` is the handle for replying to
 /// an operator.

@@ -11,6 +11,9 @@ use cfgserver_failover::planner::{
     self, Action, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost, StartStep, VerdictsByNode,
     plan_manual_failover,
 };
+use cfgserver_maintenance::planned_work::{
+    CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler,
+};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
@@ -24,9 +27,6 @@ use crate::leadership::order_connections::OrderConnections;
 use crate::leadership::requests::{self, FailoverRequest};
 use crate::leadership::timers::Timers;
 use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner, LeaderAction};
-use crate::planned_work::{
-    CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler,
-};
 
 /// Minimum interval between scans of the state for changed groups. The leader's own proposals do
 /// not wait for a scan.

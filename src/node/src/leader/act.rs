@@ -4,7 +4,7 @@ use cfgserver_failover::planner::ResolvedHost;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
 use cfgserver_leader::conversations::{self, JobDone, ScanConnection};
 use cfgserver_leader::leadership::LeaderAction;
-use cfgserver_leader::planned_work::{self, CleanupBatch, Visit};
+use cfgserver_maintenance::planned_work::{self, CleanupBatch, Visit};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo};
 use cfgserver_protocol::{WriteError, WriteReply};

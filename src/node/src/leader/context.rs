@@ -10,7 +10,7 @@ use cfgserver_failover::planner::Order;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
 use cfgserver_io::{Guard, lock};
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks};
-use cfgserver_leader::rollout::SettingsCache;
+use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::{
     Address, ClockReading, GroupId, HostName, Instant, NodeId, RequestedBy, Revision, Sighting, Sightings, Term,
 };

@@ -9,8 +9,8 @@ use cfgserver_io::{net, watch};
 use cfgserver_leader::conversations::{
     InstanceConnection, LostWritesQuery, OrderConnection, OrderLinks, QueryConnection, Request,
 };
-use cfgserver_leader::fleet::ObservedSentinels;
 use cfgserver_leader::leadership::OtherClusterNodes;
+use cfgserver_maintenance::fleet::ObservedSentinels;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{

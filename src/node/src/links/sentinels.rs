@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cfgserver_leader::fleet::ObservedSentinels;
+use cfgserver_maintenance::fleet::ObservedSentinels;
 use cfgserver_redis::{InstanceTarget, Link, LinkError, request};
 use cfgserver_state::foreign_sentinels::HELLO_CHANNEL;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cfgserver_api::commands::{DeferredReply, Session, permission_error};
 use cfgserver_api::status::{Document, DocumentKind, FleetStatus, NamedStatus};
-use cfgserver_leader::planned_work::DrainPlan;
+use cfgserver_maintenance::planned_work::DrainPlan;
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_state::sentinel::errors;
 use serde::Serialize;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks, Request};
-use cfgserver_leader::rollout::SettingsCache;
+use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::locks::{Guard, lock};
 use cfgserver_model::replies::LinkError;
 use cfgserver_model::{

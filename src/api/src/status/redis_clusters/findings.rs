@@ -1,6 +1,6 @@
 //! Problems and notes for one Redis Cluster.
 
-use cfgserver_leader::planned_work::STUCK_AFTER_MS;
+use cfgserver_maintenance::planned_work::STUCK_AFTER_MS;
 use cfgserver_model::macros::named_enum;
 use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_leader::planned_work::spread_shards;
+use cfgserver_maintenance::planned_work::spread_shards;
 use cfgserver_state::Zones;
 
 use super::findings::{Findings, Problem};

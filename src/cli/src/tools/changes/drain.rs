@@ -9,7 +9,7 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{say, unless_zero};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
-use cfgserver_leader::planned_work::{DrainPhase, DrainPlan, DrainRow, STUCK_AFTER_MS};
+use cfgserver_maintenance::planned_work::{DrainPhase, DrainPlan, DrainRow, STUCK_AFTER_MS};
 use cfgserver_model::text::{count, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{DurationMs, Timestamp};
 

@@ -1,6 +1,6 @@
 //! A progress bar with rate and time left, drawn on standard error if that is a terminal.
 
-use cfgserver_leader::planned_work::{DrainPhase, PlannedStatus, SplitPhase};
+use cfgserver_maintenance::planned_work::{DrainPhase, PlannedStatus, SplitPhase};
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// What a bar counts.
@@ -102,7 +102,7 @@ impl Drop for WorkBar {
 
 #[cfg(test)]
 mod tests {
-    use cfgserver_leader::planned_work::{ClusterRow, DrainRow, MembersRow, SplitRow};
+    use cfgserver_maintenance::planned_work::{ClusterRow, DrainRow, MembersRow, SplitRow};
 
     use super::*;
 

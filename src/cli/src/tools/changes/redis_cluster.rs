@@ -11,7 +11,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{confirm_with, say, say_document};
 use cfgserver_io::clock::Clock;
-use cfgserver_leader::planned_work::PlannedRow;
+use cfgserver_maintenance::planned_work::PlannedRow;
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, DurationMs, MigrationRate, Slots};
 use cfgserver_redis_cluster::ClusterPlan;

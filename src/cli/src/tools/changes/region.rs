@@ -10,7 +10,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{confirm_with, say, say_document};
 use cfgserver_io::clock::Clock;
-use cfgserver_leader::planned_work::{BalancePlan, BalanceRow, PlannedRow, SwitchPlan, TakeoverPlan};
+use cfgserver_maintenance::planned_work::{BalancePlan, BalanceRow, PlannedRow, SwitchPlan, TakeoverPlan};
 use cfgserver_model::DurationMs;
 use cfgserver_model::text::{count, shell};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;

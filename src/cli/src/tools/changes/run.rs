@@ -10,7 +10,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{NOTHING_DONE, confirm, say, say_sanitized};
 use cfgserver_io::clock::Clock;
-use cfgserver_leader::planned_work::{MembersPhase, MembersRow, PlannedStatus};
+use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus};
 use cfgserver_model::{DurationMs, Instant, Timestamp};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;

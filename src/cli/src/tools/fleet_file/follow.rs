@@ -9,8 +9,8 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
-use cfgserver_leader::fleet::{FleetPlan, FleetPlanLine, RefusalCode};
-use cfgserver_leader::rollout::SettingsReport;
+use cfgserver_maintenance::fleet::{FleetPlan, FleetPlanLine, RefusalCode};
+use cfgserver_maintenance::rollout::SettingsReport;
 use cfgserver_model::text::{count, format_duration};
 use cfgserver_redis::request;
 use cfgserver_state::RolloutStage;
@@ -168,7 +168,7 @@ pub(super) fn was_aborted(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_leader::fleet::FleetRefusal;
+    use cfgserver_maintenance::fleet::FleetRefusal;
     use cfgserver_model::GroupName;
     use cfgserver_model::pools::PoolName;
 

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use cfgserver_client::terminal::unless_zero;
-use cfgserver_leader::fleet::{FleetPlan, FleetPlanLine, FleetRefusal, KeptDrift, describe_sentinels, discard_options};
-use cfgserver_leader::planned_work::MOVES_AT_ONCE;
+use cfgserver_maintenance::fleet::{
+    FleetPlan, FleetPlanLine, FleetRefusal, KeptDrift, describe_sentinels, discard_options,
+};
+use cfgserver_maintenance::planned_work::MOVES_AT_ONCE;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::text::{count, count_with_verb, format_large_size};
 use cfgserver_model::{Address, GroupMode, GroupName, ValueChange};
@@ -489,7 +491,7 @@ fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: PlanDetail
     }
     if !plan.unfinished.is_empty() {
         text.push_str("\nApplied, but still in progress\n");
-        let line = |waits: &cfgserver_leader::fleet::PendingInstanceChange| {
+        let line = |waits: &cfgserver_maintenance::fleet::PendingInstanceChange| {
             let what = if waits.leaves {
                 "has not left yet"
             } else {

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use cfgserver_io::secret::Secret;
-use cfgserver_leader::fleet::may_be_in_file;
+use cfgserver_maintenance::fleet::may_be_in_file;
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind, TABLE};
 use cfgserver_model::{Address, Endpoint, OrderBy, Setting};
 use toml::de::{DeTable, DeValue};

@@ -1,7 +1,7 @@
 //! `export --update`: edits fleet files in place so that they match the live fleet. Comments, order
 //! and spelling are preserved.
 //!
-//! The desired content is computed in `cfgserver_leader::fleet::known`.
+//! The desired content is computed in `cfgserver_maintenance::fleet::known`.
 
 mod document;
 mod edit;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cfgserver_client::ask::NodeClient;
 use cfgserver_client::login::ClusterClient;
 use cfgserver_io::net;
-use cfgserver_leader::fleet::{self, hidden_sentinels_warning, sentinel_conflict_warning};
+use cfgserver_maintenance::fleet::{self, hidden_sentinels_warning, sentinel_conflict_warning};
 use cfgserver_model::settings::{self, MODE, SettingValueKind, mode_name};
 use cfgserver_model::{Address, CollectMap, GroupMode, GroupName, Setting};
 use cfgserver_protocol::{Fleet, FleetGroup, FleetRequest};

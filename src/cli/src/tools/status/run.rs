@@ -10,7 +10,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::replies::{Fields, list};
 use cfgserver_client::terminal::say_document;
 use cfgserver_io::complain;
-use cfgserver_leader::planned_work::UnusedRow;
+use cfgserver_maintenance::planned_work::UnusedRow;
 use cfgserver_model::HostPort;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;

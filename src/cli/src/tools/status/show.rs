@@ -10,7 +10,7 @@ use cfgserver_api::status::{
     PoolRow, ProxyRow, RegionRow, ReplicaRow, ReplicationState, SinceApply, ZoneRow,
 };
 use cfgserver_client::terminal::unless_zero;
-use cfgserver_leader::planned_work::pause_notice;
+use cfgserver_maintenance::planned_work::pause_notice;
 use cfgserver_model::text::{count, count_are, count_have, data_size, day_and_time, format_duration};
 use cfgserver_model::{DurationMs, OrderBy, Timestamp};
 use cfgserver_state::proxies::UnroutedRow;

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use cfgserver_maintenance::planned_work::{AccessSetup, JoinTarget};
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::{Reply, info_fields, request};
 use cfgserver_model::{
@@ -15,7 +16,6 @@ use tracing::{info, warn};
 use crate::conversations::drain::read_settings;
 use crate::conversations::standing::{may_send_orders_to, open_beside};
 use crate::conversations::{Fence, LeaderContext, QUERY_TIMEOUT, Request, access, all};
-use crate::planned_work::{AccessSetup, JoinTarget};
 
 /// Maximum time between planning a step and sending its orders. After that the snapshot may be
 /// stale, and a promotion could outlive its entry in the replicated record.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::detection::WriteRefusalDetector;
+use cfgserver_maintenance::planned_work::JoinTarget;
 use cfgserver_model::replies::{
     CLUSTER_SETTING_PATTERNS, LinkError, OrderError, connection_ages, keys_per_database, parse_cluster_info,
     parse_cluster_nodes, parse_cluster_settings, parse_migrations, with_rename_hint,
@@ -18,7 +19,6 @@ use cfgserver_redis_cluster::{ClusterSightings, NodePollError, build_snapshot};
 
 use crate::conversations::visits::read_info;
 use crate::conversations::{LeaderContext, QueryConnection, Request, access, all};
-use crate::planned_work::JoinTarget;
 
 /// Timeout for one node's replies. An unreachable node delays the whole snapshot.
 const NODE_QUERY_TIMEOUT: Duration = Duration::from_millis(800);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cfgserver_maintenance::fleet::{SeedDiscovery, seeds_to_query};
 use cfgserver_model::{
     Address, BalanceMetric, ClusterNodeReport, ClusterShape, ClusterWork, GroupConfig, KnownNode, RedisCluster,
     RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, Revision, SlotGoal, SlotOptions, SlotSizes, SlotWork,
@@ -17,7 +18,6 @@ use super::questions::{ClusterPoller, resolve_seeds};
 use super::sizes::measure;
 use super::watch::step_input;
 use crate::conversations::{LeaderContext, all};
-use crate::fleet::{SeedDiscovery, seeds_to_query};
 
 /// Queries the seeds of a fleet file. Returns their replies and the Redis Clusters that they belong
 /// to.

@@ -8,7 +8,7 @@ use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, NodeClient, block_on};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::pending_file::PendingFile;
 use cfgserver_client::terminal::say;
-use cfgserver_leader::fleet::KnownFleet;
+use cfgserver_maintenance::fleet::KnownFleet;
 use cfgserver_model::text::shell;
 
 use super::super::SourceFile;

@@ -8,7 +8,7 @@
 //! There are no long-running tasks: a new leader compares the desired state with what it observes,
 //! and continues. A failover always takes precedence.
 //!
-//! `cfgserver_failover::planner` moves the primaries, and `crate::leadership` schedules the polls.
+//! `cfgserver_failover::planner` moves the primaries, and `cfgserver_leader::leadership` schedules the polls.
 
 mod balance;
 mod check;
