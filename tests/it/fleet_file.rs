@@ -18,7 +18,7 @@ mod updates;
 
 use std::path::PathBuf;
 
-use cfgserver_cli::tools::fleet_file::{FleetFileError, ParsedFleet, SourceFile, parse};
+use cfgserver_ctl::fleet_file::{FleetFileError, ParsedFleet, SourceFile, parse};
 
 fn source(name: &str, content: impl AsRef<[u8]>) -> SourceFile {
     SourceFile {

@@ -7,7 +7,7 @@ use cfgserver_model::NodeId;
 use clap::Args;
 
 use crate::nodes::{NodesArgs, OperatorArgs, invocation_with_nodes, nodes, operator};
-use crate::tools::backup;
+use crate::recovery;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
 /// Minimum length of a backup encryption key. A shorter key could be guessed.
@@ -68,7 +68,7 @@ pub(super) fn read_backup(line: BackupArgs, variables: EnvVars) -> Result<Invoca
     let key = key(line.key_file.as_deref())?;
     let (nodes, _) = nodes(line.nodes, variables)?;
     Ok(invocation_with_nodes(nodes, move |nodes| {
-        backup::back_up(key.as_ref(), nodes)
+        recovery::back_up(key.as_ref(), nodes)
     }))
 }
 
@@ -76,6 +76,6 @@ pub(super) fn read_restore(line: RestoreArgs, variables: EnvVars) -> Result<Invo
     let key = key(line.key_file.as_deref())?;
     let operator = operator(line.operator, &variables);
     Ok(Invocation::tool(move || {
-        backup::restore(&line.file, key.as_ref(), &line.data_dir, line.node_id.get(), &operator)
+        recovery::restore(&line.file, key.as_ref(), &line.data_dir, line.node_id.get(), &operator)
     }))
 }

@@ -1,17 +1,17 @@
 //! Options of the subcommands that start or show planned work: `changes`, `drain`, `region`,
 //! `redis-cluster` and `apply`.
 
-use cfgserver_model::DurationMs;
-use clap::{Args, Subcommand};
-
-use crate::nodes::{MutationArgs, NodesArgs, OperatorArgs, QueryArgs, invocation_with_nodes, nodes, operator};
-use crate::tools::changes::{
+use cfgserver_ctl::changes::{
     self, AbandonOptions, ChangesAction, ChangesOutput, CloseOptions, ClusterTakeoverOptions, DrainOptions,
     DrainedHosts, ForgetNodeOptions, MoveOptions, PromoteOptions, ReleaseOptions, ReplaceOptions, ReshardOptions,
     SwitchOptions, TakeoverOptions, parse_duration_arg,
 };
-use crate::tools::fleet_file::{self, ApplyOptions, PlanOptions};
-use crate::tools::status::{self, StatusOptions, StatusView};
+use cfgserver_ctl::fleet_file::{self, ApplyOptions, PlanOptions};
+use cfgserver_ctl::status::{self, StatusOptions, StatusView};
+use cfgserver_model::DurationMs;
+use clap::{Args, Subcommand};
+
+use crate::nodes::{MutationArgs, NodesArgs, OperatorArgs, QueryArgs, invocation_with_nodes, nodes, operator};
 use crate::{EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = "\

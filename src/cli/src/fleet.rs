@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use cfgserver_fake_fleet::{FakeFleetConfig, FakeFleetLayout};
 use cfgserver_io::telemetry::LogLevel;
 use cfgserver_io::tls::{CertificateFiles, Tls, TlsFiles};
 use clap::Args;
 
 use crate::run::run_fleet;
-use crate::tools::fake_fleet::{FakeFleetConfig, FakeFleetLayout};
 use crate::{Invocation, UsageError};
 
 pub(super) const HELP: &str = "\

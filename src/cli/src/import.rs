@@ -5,6 +5,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use cfgserver_client::login::ClientCredentials;
+use cfgserver_ctl::fleet_file;
+use cfgserver_ctl::import::{
+    self, ImportJob, ImportOptions, ImportOrigin, ImportValue, RemoteServer, SecretPolicy, UserImportPolicy,
+};
 use cfgserver_io::secret::Secret;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_model::settings::mode_name;
@@ -13,10 +17,6 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use crate::nodes::{NODES, NodesArgs, OperatorArgs, TlsArgs, nodes, operator};
-use crate::tools::fleet_file;
-use crate::tools::import::{
-    self, ImportJob, ImportOptions, ImportOrigin, ImportValue, RemoteServer, SecretPolicy, UserImportPolicy,
-};
 use crate::{EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = r#"Without --apply, the command only prints the plan.

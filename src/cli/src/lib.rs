@@ -2,7 +2,7 @@
 //! and runs it.
 //!
 //! [`read`] opens no socket or data directory, starts no task and logs nothing. It reads only the
-//! configuration file and secret files. The operator subcommands are in [`tools`]. Only the binary
+//! configuration file and secret files. The operator subcommands are in `cfgserver_ctl`. Only the binary
 //! and tests may depend on this crate.
 
 mod agent;
@@ -19,13 +19,13 @@ mod layer;
 mod manual;
 mod nodes;
 mod peers;
+mod recovery;
 mod reset_password;
 mod run;
 mod serve;
 mod supervisor;
 mod tls;
 mod to_toml;
-pub mod tools;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -33,6 +33,14 @@ use std::path::PathBuf;
 
 pub use agent::AgentSubcommand;
 use cfgserver_agent::Config;
+use cfgserver_ctl as ctl;
+use cfgserver_ctl::changes::{BalanceOptions, FailoverOptions, ForgetProxyOptions, UndrainOptions};
+use cfgserver_ctl::fleet_file::PlanOptions;
+use cfgserver_ctl::history::HistoryOptions;
+use cfgserver_ctl::lost::LostOptions;
+use cfgserver_ctl::redis_config::ConfigOptions;
+use cfgserver_ctl::split::SplitOptions;
+use cfgserver_ctl::status::StatusOptions;
 use cfgserver_node::ServeConfig;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
@@ -42,14 +50,7 @@ pub use peers::Peers;
 pub use run::run;
 
 use crate::nodes::{MutationArgs, QueryArgs};
-use crate::tools::backup::RecoverOptions;
-use crate::tools::changes::{BalanceOptions, FailoverOptions, ForgetProxyOptions, UndrainOptions};
-use crate::tools::fleet_file::PlanOptions;
-use crate::tools::history::HistoryOptions;
-use crate::tools::lost::LostOptions;
-use crate::tools::redis_config::ConfigOptions;
-use crate::tools::split::SplitOptions;
-use crate::tools::status::StatusOptions;
+use crate::recovery::RecoverOptions;
 
 /// The process environment, as name-value pairs.
 type EnvVars = Vec<(OsString, OsString)>;
@@ -104,52 +105,52 @@ enum CliSubcommand {
     #[command(after_help = import::HELP)]
     Import(Box<import::ImportArgs>),
     /// Show the health of groups, hosts, pools and nodes
-    #[command(after_help = tools::status::HELP)]
+    #[command(after_help = ctl::status::HELP)]
     Status(Box<QueryArgs<StatusOptions>>),
     /// Show, pause, resume or cancel maintenance operations
     #[command(after_help = changes::HELP)]
     Changes(Box<changes::ChangesArgs>),
     /// Promote a replica to be a group's new primary (alias: switchover)
-    #[command(after_help = tools::changes::FAILOVER_HELP, visible_alias = "switchover")]
+    #[command(after_help = ctl::changes::FAILOVER_HELP, visible_alias = "switchover")]
     Failover(Box<MutationArgs<FailoverOptions>>),
     /// Move primaries off hosts before a reboot
-    #[command(after_help = tools::changes::DRAIN_HELP)]
+    #[command(after_help = ctl::changes::DRAIN_HELP)]
     Drain(Box<changes::DrainArgs>),
     /// Rebalance primaries across hosts and zones
-    #[command(after_help = tools::changes::BALANCE_HELP)]
+    #[command(after_help = ctl::changes::BALANCE_HELP)]
     Balance(Box<MutationArgs<BalanceOptions>>),
     /// Show replication lag by region, and move primaries between regions
     #[command(after_help = changes::REGION_HELP)]
     Region(Box<changes::RegionArgs>),
     /// Show replication lag and conflicts of joined (active-active) pools
-    #[command(after_help = tools::changes::JOINED_HELP)]
-    Joined(Box<MutationArgs<tools::changes::JoinedOptions>>),
+    #[command(after_help = ctl::changes::JOINED_HELP)]
+    Joined(Box<MutationArgs<ctl::changes::JoinedOptions>>),
     /// Manage a Redis Cluster: promote replicas, migrate slots, replace nodes, recover a lost majority
-    #[command(subcommand, after_help = tools::changes::REDIS_CLUSTER_HELP)]
+    #[command(subcommand, after_help = ctl::changes::REDIS_CLUSTER_HELP)]
     RedisCluster(changes::RedisClusterSubcommand),
     /// End a drain and move the host's primaries back
-    #[command(after_help = tools::changes::DRAIN_HELP)]
+    #[command(after_help = ctl::changes::DRAIN_HELP)]
     Undrain(Box<MutationArgs<UndrainOptions>>),
     /// Remove a decommissioned proxy from the proxy list
-    #[command(after_help = tools::changes::FORGET_PROXY_HELP)]
+    #[command(after_help = ctl::changes::FORGET_PROXY_HELP)]
     ForgetProxy(Box<MutationArgs<ForgetProxyOptions>>),
     /// Show the audit log: who changed what, when and why, and how long each failover or switchover took
-    #[command(after_help = tools::history::HELP)]
+    #[command(after_help = ctl::history::HELP)]
     History(Box<QueryArgs<HistoryOptions>>),
     /// Show writes lost in failovers
-    #[command(after_help = tools::lost::HELP)]
+    #[command(after_help = ctl::lost::HELP)]
     Lost(Box<QueryArgs<LostOptions>>),
     /// Show settings that differ between Redis instances
-    #[command(after_help = tools::redis_config::HELP)]
+    #[command(after_help = ctl::redis_config::HELP)]
     Config(Box<QueryArgs<ConfigOptions>>),
     /// Show what a fleet file would change
-    #[command(after_help = tools::fleet_file::HELP)]
+    #[command(after_help = ctl::fleet_file::HELP)]
     Plan(Box<QueryArgs<PlanOptions>>),
     /// Apply a fleet file to the cluster
-    #[command(after_help = tools::fleet_file::HELP)]
+    #[command(after_help = ctl::fleet_file::HELP)]
     Apply(Box<changes::ApplyArgs>),
     /// Print the fleet file entries that split a pool into more groups
-    #[command(after_help = tools::split::HELP)]
+    #[command(after_help = ctl::split::HELP)]
     Split(Box<QueryArgs<SplitOptions>>),
     /// Export the groups as a sentinel.conf or a fleet file, without passwords
     #[command(after_help = import::EXPORT_HELP)]
@@ -161,7 +162,7 @@ enum CliSubcommand {
     #[command(after_help = backup::HELP)]
     Restore(Box<backup::RestoreArgs>),
     /// Turn a surviving node into a single-node cluster after permanently losing the majority
-    #[command(after_help = tools::backup::RECOVER_HELP)]
+    #[command(after_help = recovery::RECOVER_HELP)]
     Recover(RecoverOptions),
     /// Reset a lost password; requires access to the data directory of a running node
     #[command(after_help = reset_password::HELP)]
@@ -238,26 +239,26 @@ pub fn read(
         CliSubcommand::Agent(line) => agent::read(*line, environment),
         CliSubcommand::Keeper(line) => keeper::read(*line, environment),
         CliSubcommand::Import(line) => import::read_import(*line, environment),
-        CliSubcommand::Status(line) => line.read(environment, tools::status::run),
+        CliSubcommand::Status(line) => line.read(environment, ctl::status::run),
         CliSubcommand::Changes(line) => changes::read(*line, environment),
-        CliSubcommand::Failover(line) => line.read(environment, tools::changes::failover),
+        CliSubcommand::Failover(line) => line.read(environment, ctl::changes::failover),
         CliSubcommand::Drain(line) => changes::read_drain(*line, environment),
-        CliSubcommand::Balance(line) => line.read(environment, tools::changes::balance),
+        CliSubcommand::Balance(line) => line.read(environment, ctl::changes::balance),
         CliSubcommand::Region(line) => changes::read_region(*line, environment),
-        CliSubcommand::Joined(line) => line.read(environment, tools::changes::joined),
+        CliSubcommand::Joined(line) => line.read(environment, ctl::changes::joined),
         CliSubcommand::RedisCluster(verb) => changes::read_redis_cluster(verb, environment),
-        CliSubcommand::Undrain(line) => line.read(environment, tools::changes::undrain),
-        CliSubcommand::ForgetProxy(line) => line.read(environment, tools::changes::forget_proxy),
-        CliSubcommand::History(line) => line.read(environment, tools::history::run),
-        CliSubcommand::Lost(line) => line.read(environment, tools::lost::run),
-        CliSubcommand::Config(line) => line.read(environment, tools::redis_config::run),
-        CliSubcommand::Plan(line) => line.read(environment, tools::fleet_file::plan),
+        CliSubcommand::Undrain(line) => line.read(environment, ctl::changes::undrain),
+        CliSubcommand::ForgetProxy(line) => line.read(environment, ctl::changes::forget_proxy),
+        CliSubcommand::History(line) => line.read(environment, ctl::history::run),
+        CliSubcommand::Lost(line) => line.read(environment, ctl::lost::run),
+        CliSubcommand::Config(line) => line.read(environment, ctl::redis_config::run),
+        CliSubcommand::Plan(line) => line.read(environment, ctl::fleet_file::plan),
         CliSubcommand::Apply(line) => changes::read_apply(*line, environment),
-        CliSubcommand::Split(line) => line.read(environment, tools::split::run),
+        CliSubcommand::Split(line) => line.read(environment, ctl::split::run),
         CliSubcommand::Export(line) => import::read_export(*line, environment),
         CliSubcommand::Backup(line) => backup::read_backup(*line, environment),
         CliSubcommand::Restore(line) => backup::read_restore(*line, environment),
-        CliSubcommand::Recover(options) => Ok(Invocation::tool(move || tools::backup::recover(&options))),
+        CliSubcommand::Recover(options) => Ok(Invocation::tool(move || recovery::recover(&options))),
         CliSubcommand::ResetPassword(line) => reset_password::read(line, &environment),
         CliSubcommand::Fleet(line) => fleet::read(line),
         CliSubcommand::Completions { shell } => Ok(Invocation::Print(manual::completions(shell))),

@@ -16,7 +16,6 @@ use tracing::info;
 
 use super::{agent, serve};
 use crate::to_toml::to_toml;
-use crate::tools::fake_fleet;
 use crate::{EXIT_CANNOT_START, EXIT_OK, Invocation};
 
 /// File descriptors for each instance of a simulated fleet: its listener, and two connections from each of three Sentinels.
@@ -63,13 +62,13 @@ fn checked_output(code: u8) -> u8 {
 
 /// Runs a simulated fleet until the process is signalled, and returns the exit code. Uses a single
 /// thread, so that it takes at most one core away from the system under test.
-pub(super) fn run_fleet(config: &fake_fleet::FakeFleetConfig, level: LogLevel) -> u8 {
+pub(super) fn run_fleet(config: &cfgserver_fake_fleet::FakeFleetConfig, level: LogLevel) -> u8 {
     let mut runtime = runtime::Builder::new_current_thread();
     run_on(&mut runtime, level, LogFormat::Text, async {
         let mut signals = StopSignals::new()?;
         let layout = &config.layout;
         open_files::raise_open_files(layout.instances() * DESCRIPTORS_PER_INSTANCE);
-        let fleet = fake_fleet::start(config, Clock::start())?;
+        let fleet = cfgserver_fake_fleet::start(config, Clock::start())?;
         info!(
             target: "cfgserver::app", groups = layout.groups, instances = layout.instances(),
             first = %layout.address(layout.first_group, 0), "fleet started"

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use cfgserver_ctl::changes::parse_duration_arg;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_model::{DurationMs, GroupName, HostPort};
 use cfgserver_node::open_files;
@@ -13,7 +14,6 @@ use tokio::runtime;
 use crate::import::PrefixedEnv;
 use crate::nodes::{NODES, NodesArgs, nodes};
 use crate::run::run_on;
-use crate::tools::changes::parse_duration_arg;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = "\

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use cfgserver_ctl::fleet_file::toml_number;
 use cfgserver_node::{BootstrapMode, ServeConfig};
 use clap::ValueEnum;
 use toml_edit::{Table, Value};
@@ -28,7 +29,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
     let lost_writes = config.lost_writes.as_ref();
     let listen = if tls.is_required { "tls-listen" } else { "listen" };
     let lines = [
-        ("node-id", Some(number(config.node_id))),
+        ("node-id", Some(toml_number(config.node_id))),
         (listen, Some(text(config.listen))),
         ("tls-listen", tls.listen.map(text)),
         ("tls-cert-file", server.map(|own| path(&own.certificate))),
@@ -43,7 +44,10 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("http-listen", config.http_listen.map(text)),
         ("data-dir", Some(path(&config.data_dir))),
         ("lost-writes-dir", lost_writes.map(|folder| path(&folder.path))),
-        ("lost-writes-bytes", lost_writes.map(|folder| number(folder.bytes_max))),
+        (
+            "lost-writes-bytes",
+            lost_writes.map(|folder| toml_number(folder.bytes_max)),
+        ),
         ("peers", peers.map(text)),
         ("join", join.map(text)),
         ("advertise", Some(text(&config.advertise))),
@@ -62,18 +66,24 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("probed-by", Some(text(config.probed_by.as_str()))),
         ("deny-scripts-reconfig", Some(yes_no(config.deny_scripts_reconfig))),
         ("run-scripts", Some(keyword(&config.run_scripts))),
-        ("round-trip-ms", Some(number(limits.round_trip.ms()))),
-        ("connections-max", Some(number(limits.connections_max))),
-        ("connections-reserve", Some(number(limits.connections_reserve))),
-        ("subscriber-queue-bytes", Some(number(limits.subscriber_queue_bytes))),
+        ("round-trip-ms", Some(toml_number(limits.round_trip.ms()))),
+        ("connections-max", Some(toml_number(limits.connections_max))),
+        ("connections-reserve", Some(toml_number(limits.connections_reserve))),
+        (
+            "subscriber-queue-bytes",
+            Some(toml_number(limits.subscriber_queue_bytes)),
+        ),
         (
             "half-frame-ms",
-            Some(number(limits.partial_request_timeout.as_millis())),
+            Some(toml_number(limits.partial_request_timeout.as_millis())),
         ),
-        ("forward-ms", Some(number(limits.write_timeout.as_millis()))),
-        ("probe-floor-ms", Some(number(limits.probe_interval_min.as_millis()))),
-        ("info-every-ms", Some(number(limits.info_interval.as_millis()))),
-        ("stall-ms", Some(number(limits.stall_threshold.as_millis()))),
+        ("forward-ms", Some(toml_number(limits.write_timeout.as_millis()))),
+        (
+            "probe-floor-ms",
+            Some(toml_number(limits.probe_interval_min.as_millis())),
+        ),
+        ("info-every-ms", Some(toml_number(limits.info_interval.as_millis()))),
+        ("stall-ms", Some(toml_number(limits.stall_threshold.as_millis()))),
     ];
     let set = lines.into_iter().filter_map(|(name, value)| Some((name, value?)));
     set.collect::<Table>().to_string()
@@ -81,11 +91,6 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
 
 fn text(value: impl ToString) -> Value {
     value.to_string().into()
-}
-
-/// TOML integers are signed, so a larger number is written as a string. The reader accepts both.
-pub(crate) fn number(number: impl TryInto<i64> + ToString + Copy) -> Value {
-    number.try_into().map_or_else(|_| text(number), Value::from)
 }
 
 /// The spelling of a value on the command line.

@@ -1,6 +1,6 @@
 //! What a file does not begin by itself: splits that an operator has cancelled, and rings that are older than those of proxies.
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_plan};
 use cfgserver_maintenance::fleet::FleetPlanLine;
 use cfgserver_model::pools::PoolName;
 use cfgserver_protocol::FleetRequest;

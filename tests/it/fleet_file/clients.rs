@@ -1,6 +1,6 @@
 //! The clients of a pool: in the file, in a plan, and in an exported file.
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, parse, show_plan, to_toml, update};
+use cfgserver_ctl::fleet_file::{PlanDetail, parse, show_plan, to_toml, update};
 use cfgserver_model::pools::PoolName;
 use cfgserver_state::proxies::{AllowlistSupport, ring_id};
 use cfgserver_state::{HistoryEvent, ObjectKind};

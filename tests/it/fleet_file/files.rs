@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use cfgserver_cli::tools::fleet_file::{options, parse, to_toml};
+use cfgserver_ctl::fleet_file::{options, parse, to_toml};
 use cfgserver_model::ring::{Distribution, KeyHash};
 use cfgserver_model::{GroupName, Setting};
 

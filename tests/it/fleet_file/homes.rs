@@ -1,6 +1,6 @@
 //! The home of a pool: a key of the file that moves nothing by itself, and is no news for proxies.
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, to_toml};
 use cfgserver_maintenance::fleet::current_fleet;
 
 use super::good;

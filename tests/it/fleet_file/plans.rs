@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, show_refusal};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, show_refusal};
 use cfgserver_maintenance::fleet::{
     FleetPlan, FleetPlanInput, FleetPlanLine, GroupSample, InstancePlanInfo, ObservedSentinels, plan,
 };

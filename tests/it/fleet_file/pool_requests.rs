@@ -1,6 +1,6 @@
 //! The requests per second from which on a pool needs attention: a key of the file like others, but no news for proxies.
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, to_toml};
 use cfgserver_maintenance::fleet::current_fleet;
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::ObjectKind;

@@ -1,7 +1,7 @@
 //! `import --format toml`: pools from the files of proxies.
 
 use cfgserver_agent::proxy_file::read_pools;
-use cfgserver_cli::tools::fleet_file::{ImportContext, ProxyFile, ProxyImport, import, to_toml};
+use cfgserver_ctl::fleet_file::{ImportContext, ProxyFile, ProxyImport, import, to_toml};
 use cfgserver_model::GroupName;
 use cfgserver_model::pools::PoolName;
 use cfgserver_protocol::{Fleet, FleetGroup};

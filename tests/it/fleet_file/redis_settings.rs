@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, to_toml};
 use cfgserver_maintenance::fleet::InstancePlanInfo;
 use cfgserver_maintenance::rollout::ObservedSettings;
 use cfgserver_state::{Command, FleetChange, RolloutStage, RolloutUpdate};

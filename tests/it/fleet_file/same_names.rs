@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_agent::proxy_file::read_pools;
-use cfgserver_cli::tools::fleet_file::{ImportContext, ProxyFile, ProxyImport, ServerInfoReply, import};
+use cfgserver_ctl::fleet_file::{ImportContext, ProxyFile, ProxyImport, ServerInfoReply, import};
 use cfgserver_model::pools::{PoolConfig, PoolName};
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::{Address, GroupName};

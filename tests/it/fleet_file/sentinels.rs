@@ -1,6 +1,6 @@
 //! Groups that Sentinels of others watch when a file is applied.
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_mode_differences, show_plan};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_mode_differences, show_plan};
 use cfgserver_maintenance::fleet::{ObservedSentinels, current_fleet};
 use cfgserver_model::{GroupMode, GroupName, Setting};
 use cfgserver_protocol::FleetRequest;

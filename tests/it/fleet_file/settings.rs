@@ -1,6 +1,6 @@
 //! Settings that groups inherit, and own ones: what a plan shows, and what becomes of changes by hand.
 
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, to_toml};
 use cfgserver_maintenance::fleet::current_fleet;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{GroupName, Setting};

@@ -1,7 +1,7 @@
 //! Plans in which servers get groups of their own, with their keys; and what speaks against that.
 
 use bytes::Bytes;
-use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan};
+use cfgserver_ctl::fleet_file::{PlanDetail, show_plan};
 use cfgserver_maintenance::fleet::{FleetPlanLine, GroupSample};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{Address, GroupName, Member, RunId, ServerRelease};

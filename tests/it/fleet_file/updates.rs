@@ -1,6 +1,6 @@
 //! `export --update`: values change where they stand, and comments, order and spelling stay.
 
-use cfgserver_cli::tools::fleet_file::{parse, update};
+use cfgserver_ctl::fleet_file::{parse, update};
 
 use super::{good, source};
 

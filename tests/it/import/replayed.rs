@@ -1,9 +1,7 @@
 //! Plans carried out on the real state machine: what was done is not done again.
 
 use bytes::{Bytes, BytesMut};
-use cfgserver_cli::tools::import::{
-    ClusterState, ImportChange, ImportOptions, ImportPlan, ImportSource, export, parse_conf,
-};
+use cfgserver_ctl::import::{ClusterState, ImportChange, ImportOptions, ImportPlan, ImportSource, export, parse_conf};
 use cfgserver_model::GroupMode;
 use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, Request};
 use proptest::prelude::*;

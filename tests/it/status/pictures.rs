@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use cfgserver_api::status::{FleetStatus, GroupHealth, Health, ReplicationState};
 use cfgserver_api::view::SwitchCounts;
-use cfgserver_cli::tools::fleet_file::PlanDetail;
-use cfgserver_cli::tools::status::{StatusView, show, show_group};
+use cfgserver_ctl::fleet_file::PlanDetail;
+use cfgserver_ctl::status::{StatusView, show, show_group};
 use cfgserver_model::release::Release;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::{AutoFailover, GroupMode, NodeWarnings, Role, Setting, Timestamp, WriteRefusal};

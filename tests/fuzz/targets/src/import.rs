@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_cli::tools::import::{
+use cfgserver_ctl::import::{
     ClusterState, ImportChange, ImportOptions, ImportPlan, ImportValue, SentinelEndpoint, parse_conf,
 };
 use cfgserver_model::text::decode;

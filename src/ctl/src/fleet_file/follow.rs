@@ -1,0 +1,209 @@
+//! Tracks the work that `apply` has started: moves of groups to other instances, and the rollout of
+//! Redis settings, whose progress it prints.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+
+use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING, NodeClient};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::terminal::say_sanitized;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::complain;
+use cfgserver_maintenance::fleet::{FleetPlan, FleetPlanLine, RefusalCode};
+use cfgserver_maintenance::rollout::SettingsReport;
+use cfgserver_model::text::{count, format_duration};
+use cfgserver_redis::request;
+use cfgserver_state::RolloutStage;
+
+use super::run::{APPLY_POLL_INTERVAL_MS, APPLY_STALL_TIMEOUT_MS, utc};
+use crate::fleet_file::FleetRequests;
+
+/// Waits until the rollout ends, and returns the exit code. Keeps waiting if the leader or the
+/// connected node goes away.
+pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClient, json: bool) -> anyhow::Result<u8> {
+    let clock = Clock::start();
+    let (mut last, mut answered) = (String::new(), clock.now());
+    loop {
+        match ask(node).await {
+            Ok(report) => {
+                answered = clock.now();
+                let line = match std::io::stdout().is_terminal() {
+                    true => for_people(&report),
+                    false => event(&report).map(|event| format!("{} {event}", utc(clock.wall()))),
+                };
+                // Compare events without their timestamps, so that a repeated event is printed only once.
+                let key = event(&report).unwrap_or_default();
+                if let Some(line) = line
+                    && key != last
+                    && !json
+                {
+                    say_sanitized(&format!("{line}\n"));
+                }
+                last = key;
+                match report.rollout.as_ref().map(|rollout| &rollout.stage) {
+                    None | Some(RolloutStage::Done) => return Ok(ended(&report, json)),
+                    Some(RolloutStage::Stopped { .. }) => return Ok(EXIT_PENDING),
+                    Some(_) if report.paused => {
+                        nodes.print_error(
+                            "cfgserver: maintenance is paused, so the rollout is on hold: cfgserver changes resume",
+                        );
+                        return Ok(EXIT_PENDING);
+                    }
+                    Some(_) => {}
+                }
+            }
+            Err(error) => {
+                let is_late = clock.now().since(answered) >= APPLY_STALL_TIMEOUT_MS;
+                node.replace(nodes, error, is_late).await?;
+            }
+        }
+        clock.sleep_until(clock.now().plus(APPLY_POLL_INTERVAL_MS)).await;
+    }
+}
+
+async fn ask(node: &mut NodeClient) -> anyhow::Result<SettingsReport> {
+    let report = node
+        .query_document(request(["CFG", "ROLLOUT"]), "the node's rollout")
+        .await?;
+    report.map_err(|refusal| anyhow::anyhow!(refusal))
+}
+
+/// Formats the rollout stage as a log line. Returns `None` for a stage that takes no time.
+fn event(report: &SettingsReport) -> Option<String> {
+    let rollout = report.rollout.as_ref()?;
+    match &rollout.stage {
+        RolloutStage::Begun => None,
+        RolloutStage::First(first) => Some(format!("first group={}", first.group)),
+        RolloutStage::Soaking { first, .. } => Some(format!(
+            "soaking group={} for-ms={}",
+            first.group, rollout.wanted.soak_ms
+        )),
+        RolloutStage::Rest => Some("rest".to_owned()),
+        RolloutStage::Stopped {
+            group,
+            instance,
+            reason,
+        } => Some(format!("stopped group={group} instance={instance} reason={reason:?}")),
+        RolloutStage::Done => Some(format!(
+            "rolled-out as-wanted={} instances={}",
+            report.as_wanted, report.instances
+        )),
+    }
+}
+
+fn for_people(report: &SettingsReport) -> Option<String> {
+    let done = format!(
+        "{} of {} up to date",
+        report.as_wanted,
+        count(report.instances, "instance")
+    );
+    Some(match &report.rollout.as_ref()?.stage {
+        RolloutStage::Begun => return None,
+        RolloutStage::First(first) => format!("Updating {} first", first.group),
+        RolloutStage::Soaking { first, .. } => {
+            format!(
+                "{} is up to date; the other groups follow in {}",
+                first.group,
+                format_duration(report.soak_left_ms)
+            )
+        }
+        RolloutStage::Rest => "Updating the other groups".to_owned(),
+        RolloutStage::Stopped {
+            group,
+            instance,
+            reason,
+        } => {
+            format!("STOPPED  {instance} ({group}) {reason}\n{done}. Fix the cause and apply again.")
+        }
+        RolloutStage::Done => done,
+    })
+}
+
+fn ended(report: &SettingsReport, json: bool) -> u8 {
+    if !json {
+        for left in &report.left_alone {
+            let (reason, first) = (&left.reason, left.examples.first().map_or("", String::as_str));
+            complain!(
+                "cfgserver: {} skipped, such as {first}: {reason}",
+                count(left.instances, "instance")
+            );
+        }
+        if let Some(first) = report.unsaved.first() {
+            let number = count(report.unsaved.len() as u64, "instance");
+            complain!(
+                "cfgserver: {number} would lose settings on restart, such as {first}: CONFIG REWRITE failed there"
+            );
+        }
+    }
+    if report.settings.is_empty() && report.left_alone.is_empty() {
+        EXIT_OK
+    } else {
+        EXIT_PENDING
+    }
+}
+
+/// Returns the groups whose instances the plan changes, including the new groups of splits.
+pub(super) fn moved_groups(plan: &FleetPlan) -> BTreeSet<String> {
+    let moved = plan.changes.iter().filter_map(|change| match change {
+        FleetPlanLine::ChangeInstances { group, .. } | FleetPlanLine::SplitGroup { group, .. } => {
+            Some(group.to_string())
+        }
+        _ => None,
+    });
+    moved.collect()
+}
+
+/// Whether the moves in `begun` were aborted: the new plan contains one of them again, or can no
+/// longer plan them.
+pub(super) fn was_aborted(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
+    let codes = [
+        RefusalCode::CannotSplit,
+        RefusalCode::CannotJoin,
+        RefusalCode::MovesKeys,
+    ];
+    let is_refused = plan.refused.iter().any(|refusal| codes.contains(&refusal.code));
+    !begun.is_empty() && (is_refused || !moved_groups(plan).is_disjoint(begun))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_maintenance::fleet::FleetRefusal;
+    use cfgserver_model::GroupName;
+    use cfgserver_model::pools::PoolName;
+
+    use super::*;
+
+    #[test]
+    fn a_split_that_is_planned_anew_or_refused_was_given_up() {
+        let split = FleetPlanLine::SplitGroup {
+            pool: PoolName::new("p").unwrap(),
+            group: GroupName::new("new").unwrap(),
+            from: GroupName::new("g").unwrap(),
+            instances: Vec::new(),
+            bytes: 0,
+            keys: String::new(),
+        };
+        let anew = FleetPlan {
+            changes: vec![split],
+            ..FleetPlan::default()
+        };
+        let refused = |code| FleetPlan {
+            refused: vec![FleetRefusal {
+                code,
+                place: Vec::new(),
+                lines: Vec::new(),
+                option: String::new(),
+            }],
+            ..FleetPlan::default()
+        };
+        let begun = moved_groups(&anew);
+        assert_eq!(begun, BTreeSet::from(["new".to_owned()]));
+        assert!(was_aborted(&anew, &begun) && was_aborted(&refused(RefusalCode::CannotSplit), &begun));
+        assert!(!was_aborted(&refused(RefusalCode::Invalid), &begun) && !was_aborted(&FleetPlan::default(), &begun));
+        assert!(
+            !was_aborted(&refused(RefusalCode::CannotSplit), &BTreeSet::new()),
+            "it had begun nothing"
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! Loads a sentinel.conf and its included files from disk.
+//!
+//! Parsing is in `conf`.
+
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use cfgserver_client::terminal::read_file;
+use cfgserver_model::resp::glob_matches;
+
+use crate::import::{ImportSource, IncludedFile, SentinelConf, read_conf};
+
+/// Maximum number of errors printed: a file of the wrong kind has one on every line.
+const FAULTS_SHOWN: usize = 20;
+
+/// Reads a sentinel.conf with the files that it includes.
+pub(crate) fn read(path: &Path) -> anyhow::Result<SentinelConf> {
+    Ok(read_conf(&content(path)?, &mut included))
+}
+
+/// Returns the parsed source, or an error that lists the rejected lines of the file `path`.
+pub(super) fn checked(conf: SentinelConf, path: &Path) -> anyhow::Result<ImportSource> {
+    conf.checked().map_err(|faults| {
+        let shown = path.display().to_string();
+        let lines = faults.iter().take(FAULTS_SHOWN).map(|fault| fault.in_file(&shown));
+        let mut lines: Vec<String> = lines.collect();
+        if faults.len() > FAULTS_SHOWN {
+            lines.push(format!("{} more lines are refused", faults.len() - FAULTS_SHOWN));
+        }
+        anyhow::anyhow!(lines.join("\ncfgserver: "))
+    })
+}
+
+fn content(path: &Path) -> anyhow::Result<Vec<u8>> {
+    read_file(path, "the maximum size of a sentinel.conf")
+}
+
+/// Loads the files for an `include` path. As in Redis, a glob pattern may match nothing, but a
+/// plain path must exist.
+fn included(path: &Path) -> Result<Vec<IncludedFile>, String> {
+    let files = match is_pattern(path.as_os_str().as_bytes()) {
+        true => matching(path),
+        false => vec![path.to_owned()],
+    };
+    let open = |file: &PathBuf| {
+        let content = content(file).map_err(|fault| match file.is_absolute() {
+            true => format!("{fault:#}"),
+            false => format!("{fault:#} (as in Redis, the path is relative to the current directory)"),
+        })?;
+        let name = file.display().to_string();
+        Ok(IncludedFile { name, content })
+    };
+    files.iter().map(open).collect()
+}
+
+fn is_pattern(path: &[u8]) -> bool {
+    path.iter().any(|byte| b"*?[".contains(byte))
+}
+
+/// The files that a pattern matches, in order. As in shells, `*` and `?` match no dot at the start of a name.
+fn matching(pattern: &Path) -> Vec<PathBuf> {
+    let mut found = vec![PathBuf::new()];
+    for part in pattern.components() {
+        let part = part.as_os_str();
+        found = match is_pattern(part.as_bytes()) {
+            true => found
+                .iter()
+                .flat_map(|folder| entries(folder, part.as_bytes()))
+                .collect(),
+            false => found.iter().map(|folder| folder.join(part)).collect(),
+        };
+    }
+    found.retain(|path| path.is_file());
+    found
+}
+
+fn entries(folder: &Path, pattern: &[u8]) -> Vec<PathBuf> {
+    let listed = match folder.as_os_str().is_empty() {
+        true => fs::read_dir("."),
+        false => fs::read_dir(folder),
+    };
+    let names = listed.into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let hidden = |name: &[u8]| name.starts_with(b".") && !pattern.starts_with(b".");
+    let names = names.filter(|name| glob_matches(pattern, name.as_bytes()) && !hidden(name.as_bytes()));
+    let mut names: Vec<_> = names.collect();
+    names.sort();
+    names.iter().map(|name| folder.join(name)).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_files_in_order_and_may_match_none() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in [
+            "b/20.conf",
+            "b/10.conf",
+            "b/.hidden.conf",
+            "b/10.conf.old",
+            "c/30.conf",
+            "b/40.conf/x",
+        ] {
+            let file = folder.path().join(name);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, name).unwrap();
+        }
+        let found = |pattern: &str| -> Vec<String> {
+            let files = included(&folder.path().join(pattern)).unwrap();
+            files
+                .iter()
+                .map(|file| String::from_utf8(file.content.clone()).unwrap())
+                .collect()
+        };
+        assert_eq!(found("b/*.conf"), ["b/10.conf", "b/20.conf"]);
+        assert_eq!(found("[bc]/?0.conf"), ["b/10.conf", "b/20.conf", "c/30.conf"]);
+        assert_eq!(found("b/.*.conf"), ["b/.hidden.conf"]);
+        assert_eq!(found("d/*.conf"), [""; 0]);
+        assert_eq!(found("b/10.conf"), ["b/10.conf"]);
+        let fault = included(Path::new("none-of-these.conf")).unwrap_err();
+        assert!(
+            fault.starts_with("cannot read none-of-these.conf: ") && fault.contains("the current directory"),
+            "{fault}"
+        );
+    }
+}

@@ -1,0 +1,12 @@
+//! The subcommands that operators run against a cluster.
+//!
+//! They reach nodes only over the network. This crate must not depend on the crates of a running node, or open a data directory.
+
+pub mod changes;
+pub mod fleet_file;
+pub mod history;
+pub mod import;
+pub mod lost;
+pub mod redis_config;
+pub mod split;
+pub mod status;

@@ -1,0 +1,168 @@
+//! Formats the detailed status of one group.
+
+use std::fmt::Write;
+
+use cfgserver_api::status::{ConfirmedWrites, GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
+use cfgserver_model::text::format_duration;
+
+use super::columns::{Column, ColumnAlign, head, lag, memory, table, without_leader};
+use super::show::health_label;
+use crate::fleet_file::PlanDetail;
+
+/// Formats a group's status, including the `explained` lines from `CFG EXPLAIN`.
+pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
+    let mut text = head(&headline(status), status.source.time_ms);
+    if !status.source.is_current() {
+        _ = writeln!(text, "{}", without_leader(&status.source));
+    }
+    let servers: Vec<String> = status
+        .servers
+        .iter()
+        .map(|row| format!("{} of pool {}", row.server, row.pool))
+        .collect();
+    let servers = if servers.is_empty() {
+        "not used by any pool".to_owned()
+    } else {
+        servers.join(", ")
+    };
+    _ = writeln!(text, "revision {}, {servers}\n", status.source.revision);
+    if status.condition.health != GroupHealth::Ok {
+        for reason in &status.refuses_writes {
+            _ = writeln!(text, "!  refuses writes: {reason}");
+        }
+    }
+    for note in &status.notes {
+        _ = writeln!(text, "   {note}");
+    }
+    for warning in &status.warnings {
+        _ = writeln!(text, "!  {warning}");
+    }
+    text.push_str(&instances(&status.instances));
+    text.push_str("\nFailover\n");
+    for line in explained {
+        _ = writeln!(text, "  {line}");
+    }
+    if let Some(confirmed) = &status.confirmed_writes {
+        text.push_str(&confirmed_writes(confirmed));
+    } else if status.instances.len() > 1 {
+        text.push_str("\nIf a network partition isolates the primary\n");
+        text.push_str(&cut_off(status));
+    }
+    text
+}
+
+fn headline(status: &GroupStatus) -> String {
+    let (name, condition) = (&status.name, &status.condition);
+    let state = health_label(condition.health).to_uppercase();
+    let since = condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
+    let degraded = status
+        .confirmed_writes
+        .as_ref()
+        .map_or("", |confirmed| &confirmed.degraded);
+    match condition.health {
+        GroupHealth::Ok if !status.refuses_writes.is_empty() => {
+            format!("{name} REFUSES WRITES: {}", status.refuses_writes.join("; "))
+        }
+        GroupHealth::Ok if !status.cannot_fail_over.is_empty() => {
+            format!("{name} CANNOT FAIL OVER: {}", status.cannot_fail_over)
+        }
+        GroupHealth::Ok if !degraded.is_empty() => format!("{name} DEGRADED: {degraded}"),
+        GroupHealth::Ok => format!("{name} {state}"),
+        _ => format!("{name} {state}{}: {}", since.unwrap_or_default(), condition.reason),
+    }
+}
+
+fn instances(rows: &[InstanceRow]) -> String {
+    let if_up = |row: &InstanceRow, text: String| match row.state {
+        InstanceState::Up => text,
+        _ => String::new(),
+    };
+    let columns: &[Column<'_, InstanceRow>] = &[
+        ("INSTANCE", ColumnAlign::Left, &|row| row.address.clone()),
+        ("HOST NAME", ColumnAlign::Left, &|row| row.host_name.clone()),
+        ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
+        ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
+        ("LAG", ColumnAlign::Right, &|row| lag(row.behind_bytes, row.behind_ms)),
+        ("KEYS", ColumnAlign::Right, &|row| {
+            if_up(row, row.keys.map_or_else(String::new, |keys| keys.to_string()))
+        }),
+        ("MEMORY", ColumnAlign::Left, &|row| if_up(row, memory(&row.memory))),
+        ("VERSION", ColumnAlign::Left, &|row| row.version.clone()),
+        ("STATE", ColumnAlign::Left, &state),
+    ];
+    table(columns, rows, PlanDetail::Full, rows.len(), "", 0)
+}
+
+pub(super) fn role(row: &InstanceRow) -> &'static str {
+    match (row.is_primary, row.is_bridge) {
+        (true, _) => "primary",
+        (false, true) => "bridge",
+        (false, false) => "replica",
+    }
+}
+
+pub(super) fn state(row: &InstanceRow) -> String {
+    let answers = match row.state {
+        InstanceState::Up => "up".to_owned(),
+        InstanceState::Down => format!("down for {}", format_duration(row.down_ms.unwrap_or_default())),
+        InstanceState::Refuses => "rejects the node's credentials, or has too many clients".to_owned(),
+        InstanceState::Unknown => "not seen yet".to_owned(),
+    };
+    let successor = match (row.is_primary, row.state, row.unfit.as_str()) {
+        (false, InstanceState::Up, "") => ", could take over".to_owned(),
+        (false, InstanceState::Up, unfit) => format!(", cannot take over: {unfit}"),
+        _ => String::new(),
+    };
+    let error = match row.last_error.as_str() {
+        "" => String::new(),
+        error => format!("; last error: {error}"),
+    };
+    format!("{answers}{successor}{error}")
+}
+
+fn confirmed_writes(confirmed: &ConfirmedWrites) -> String {
+    let ConfirmedWrites {
+        asked,
+        in_force,
+        degraded,
+        ..
+    } = confirmed;
+    let state = match degraded.as_str() {
+        "" => format!("  confirming-replicas {asked} is in force, and a failover would wait for no instance.\n"),
+        why => format!("! {why}.\n"),
+    };
+    let isolated = match in_force {
+        0 => "An isolated primary keeps accepting writes, and is not replaced",
+        _ => "An isolated primary refuses writes before its successor accepts any",
+    };
+    format!(
+        "\nConfirmed writes\n{state}  A write that WAIT {asked} has confirmed survives every automatic failover. {isolated}.\n  \
+         Exception: a replica that was given up after accept-loss-after-milliseconds, and returns behind a partition.\n"
+    )
+}
+
+fn cut_off(status: &GroupStatus) -> String {
+    let next = match status.held_back.as_str() {
+        "" => format!(
+            "The group gets a new primary after about {}.",
+            format_duration(status.down_after_ms)
+        ),
+        why => format!("The nodes would not fail over: {why}."),
+    };
+    match status.isolated_primary {
+        IsolatedPrimary::TakesWrites => format!(
+            "  min-replicas-to-write is not set. Clients that still reach the old primary keep writing to it, and lose all\n  \
+             of these writes when a replica is promoted. {next}\n  To stop it first, and to keep every write that WAIT 1 has confirmed:\n\n      \
+             SENTINEL SET {} confirming-replicas 1\n\n  \
+             The trade-off: a failover takes up to 5 s longer, and waits for replicas that are missing.\n",
+            status.name
+        ),
+        IsolatedPrimary::RefusesWrites => format!(
+            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds, unless enough\n  \
+             replicas are isolated with it. What it accepts is lost, even if WAIT has confirmed it. {next}\n"
+        ),
+        IsolatedPrimary::Unknown => {
+            "  No INFO from the primary is available, so min-replicas-to-write is unknown.\n".to_owned()
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Formats the status of one Redis Cluster, and the table of all Redis Clusters.
+
+use cfgserver_api::status::{ClusterNodeRow, Health, InstanceState, RedisClusterRow, RedisClusterStatus};
+use cfgserver_model::Slots;
+use cfgserver_model::text::{count, data_size, format_duration};
+
+use super::columns::{Column, ColumnAlign, head, memory, table, without_leader};
+use super::show::write_finding;
+use crate::fleet_file::PlanDetail;
+
+/// Maximum number of table rows without `--full`.
+const ROWS_MAX: usize = 40;
+/// Maximum number of problems named in the header line.
+const HEADLINE_PROBLEMS: usize = 2;
+
+pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: PlanDetail) -> String {
+    let row = &status.redis_cluster;
+    let mut briefs: Vec<&str> = status.problems.iter().map(|problem| problem.brief.as_str()).collect();
+    briefs.dedup();
+    briefs.truncate(HEADLINE_PROBLEMS);
+    let health = match row.health {
+        Health::Ok => "OK".to_owned(),
+        Health::Degraded => format!("DEGRADED: {}", briefs.join(", ")),
+        Health::Unknown => "UNKNOWN: its nodes have not been queried yet".to_owned(),
+    };
+    let mut text = head(&format!("redis cluster {} {health}", row.name), status.source.time_ms);
+    let agree = format!("{} of {} agree", row.nodes_agreeing, count(row.nodes, "node"));
+    let facts = [
+        row.releases.join(", "),
+        count(row.shards, "shard"),
+        memory(&row.memory),
+        served(row) + " served",
+        agree,
+    ];
+    text += &(Vec::from_iter(facts.into_iter().filter(|fact| !fact.is_empty())).join(", ") + "\n");
+    if !status.source.is_current() {
+        text += &format!("its nodes are not reconfigured: {}\n", without_leader(&status.source));
+    }
+    let mut findings = String::new();
+    status
+        .problems
+        .iter()
+        .for_each(|problem| write_finding(&mut findings, '!', problem, detail));
+    status
+        .notes
+        .iter()
+        .for_each(|note| write_finding(&mut findings, ' ', note, detail));
+    let fit = status.spares.iter().filter(|spare| spare.unfit.is_empty());
+    let spares = match Vec::from_iter(fit.map(|spare| spare.address.as_str())).as_slice() {
+        [] => String::new(),
+        some => format!("spares: {}\n", some.join(", ")),
+    };
+    let sections = [findings, nodes(&status.instances, detail), spares];
+    let sections = sections.iter().filter(|section| !section.is_empty());
+    text + &sections.map(|section| format!("\n{section}")).collect::<String>()
+}
+
+fn served(row: &RedisClusterRow) -> String {
+    match row.slots_served == u64::from(Slots::COUNT) {
+        true => "all slots".to_owned(),
+        false => format!("{} of {} slots", row.slots_served, Slots::COUNT),
+    }
+}
+
+fn nodes(rows: &[ClusterNodeRow], detail: PlanDetail) -> String {
+    let role = |row: &ClusterNodeRow| match (row.is_primary, row.shard) {
+        (true, _) => "primary",
+        (false, Some(_)) => "replica",
+        (false, None) => "-",
+    };
+    let state = |row: &ClusterNodeRow| match (row.state, row.down_ms) {
+        (InstanceState::Down, Some(ms)) => format!("down {}", format_duration(ms)),
+        (_, Some(ms)) => format!("unreachable {}", format_duration(ms)),
+        (InstanceState::Up, _) if row.in_sync => "in sync".to_owned(),
+        (InstanceState::Up, _) if !row.is_primary && row.shard.is_some() => "not in sync".to_owned(),
+        (InstanceState::Up, _) => "up".to_owned(),
+        _ => "unknown".to_owned(),
+    };
+    let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
+    let slot = |slot: Option<u16>, text: String| slot.map(|slot| format!("{slot}: {text}")).unwrap_or_default();
+    let largest = |row: &ClusterNodeRow| match row.notable.largest_slot_bytes {
+        0 => slot(row.notable.largest_slot, count(row.notable.largest_slot_keys, "key")),
+        bytes => slot(row.notable.largest_slot, data_size(bytes)),
+    };
+    let hottest = |row: &ClusterNodeRow| {
+        slot(
+            row.notable.hottest_slot,
+            format_duration(row.notable.hottest_slot_cpu_ms),
+        )
+    };
+    let columns: [Column<'_, ClusterNodeRow>; 11] = [
+        ("SHARD", ColumnAlign::Right, &|row| number(row.shard.map(u64::from))),
+        ("NODE", ColumnAlign::Left, &|row| row.address.clone()),
+        ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
+        ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
+        ("STATE", ColumnAlign::Left, &state),
+        ("SLOTS", ColumnAlign::Right, &|row| {
+            number(Some(row.slots).filter(|slots| *slots > 0))
+        }),
+        ("KEYS", ColumnAlign::Right, &|row| number(row.keys)),
+        ("MEMORY", ColumnAlign::Left, &|row| memory(&row.memory)),
+        ("LARGEST SLOT", ColumnAlign::Left, &largest),
+        ("HOTTEST SLOT", ColumnAlign::Left, &hottest),
+        ("VERSION", ColumnAlign::Left, &|row| row.version.clone()),
+    ];
+    table(&columns, rows, detail, ROWS_MAX, "--full", 0)
+}
+
+/// Renders the table of Redis Clusters; at short detail, only the first `rows_max`.
+pub(super) fn redis_clusters(rows: &[RedisClusterRow], detail: PlanDetail, rows_max: usize) -> String {
+    let health = |row: &RedisClusterRow| match row.health {
+        Health::Ok => "ok",
+        Health::Degraded => "degraded",
+        Health::Unknown => "unknown",
+    };
+    let columns: [Column<'_, RedisClusterRow>; 6] = [
+        ("REDIS CLUSTER", ColumnAlign::Left, &|row| row.name.clone()),
+        ("HEALTH", ColumnAlign::Left, &|row| health(row).to_owned()),
+        ("SHARDS", ColumnAlign::Right, &|row| row.shards.to_string()),
+        ("NODES UP", ColumnAlign::Right, &|row| {
+            format!("{} of {}", row.nodes_up, row.nodes)
+        }),
+        ("SERVED", ColumnAlign::Left, &served),
+        ("MEMORY", ColumnAlign::Left, &|row| memory(&row.memory)),
+    ];
+    table(&columns, rows, detail, rows_max, "--full", 0)
+}

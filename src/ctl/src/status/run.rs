@@ -1,0 +1,231 @@
+//! Runs `cfgserver status`: queries the nodes and prints the most current reply.
+
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use bytes::Bytes;
+use cfgserver_api::status::{Document, FleetStatus, GroupHealth, GroupList, Health, NamedStatus, SnapshotOrigin};
+use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING, NodeClient, block_on, parse_document};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::replies::{Fields, list};
+use cfgserver_client::terminal::say_document;
+use cfgserver_io::complain;
+use cfgserver_maintenance::planned_work::UnusedRow;
+use cfgserver_model::HostPort;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde::de::DeserializeOwned;
+
+use super::lists::show_list;
+use super::names::{filter_status, on_host, resolve, unknown};
+use super::redis_cluster::show_redis_cluster;
+use super::{StatusOptions, StatusView, show, show_group};
+use crate::changes::remaining_work;
+use crate::fleet_file::PlanDetail;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for the other nodes once one has replied, and for leader-only data. Short, because the
+/// leader may just have died.
+const FOLLOW_UP_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// Error: the node has no group of the requested name.
+#[derive(Debug, thiserror::Error)]
+#[error("there is no such group")]
+struct NoSuchGroup;
+
+const NOTHING_UNUSED: &str = "No unused instances.\n";
+
+/// Runs `cfgserver status`. Returns the exit code.
+pub fn run(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    block_on(async {
+        match options.about.as_ref().unwrap_or(&StatusView::Overview) {
+            StatusView::Unused => unused(options, nodes).await,
+            StatusView::Group(name) => match one_group(options, nodes, name).await {
+                Err(fault) if fault.is::<NoSuchGroup>() => another_thing(options, nodes, name).await,
+                shown => shown,
+            },
+            about => fleet(options, nodes, about).await,
+        }
+    })
+}
+
+/// Lists the instances that have left their groups. Stopping them is up to their owners.
+async fn unused(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let rows = remaining_work(nodes, None).await?.map_err(anyhow::Error::msg)?.unused;
+    say_document(options.json, &rows, || {
+        if rows.is_empty() {
+            return NOTHING_UNUSED.to_owned();
+        }
+        let line = |row: &UnusedRow| {
+            let (date, time) = row.since_ms.date_and_time();
+            format!("{}   left {} at {date} {time} UTC\n", row.instance, row.group)
+        };
+        let lines: String = rows.iter().map(line).collect();
+        lines + "Stop them. To reuse one in another group: CFG REPLICA FORGET ip:port\n"
+    })?;
+    Ok(EXIT_OK)
+}
+
+/// Shows the view or object named `word`, when no group has that name.
+async fn another_thing(options: &StatusOptions, nodes: &ClusterClient, word: &str) -> anyhow::Result<u8> {
+    let (status, is_whole) = ask(nodes, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
+    let about = match resolve(&status, word) {
+        Some(about) => about,
+        None => {
+            let host = word
+                .rsplit_once(':')
+                .map_or(word, |(host, _)| host.trim_matches(['[', ']']));
+            let on_it = nodes
+                .query_document::<GroupList>(&["CFG", "STATUS", "HOST", host])
+                .await?;
+            match on_it.ok().and_then(|list| on_host(&list, word)) {
+                Some(StatusView::Group(group)) => return one_group(options, nodes, &group).await,
+                Some(about) => about,
+                None => {
+                    let groups = nodes.query(&["CFG", "GROUPS"]).await?.unwrap_or(Reply::Null);
+                    let groups = list(&groups, "").unwrap_or_default().iter();
+                    let groups: Vec<&str> = groups
+                        .filter_map(|group| Fields::parse(group).ok()?.get("name"))
+                        .collect();
+                    bail!(unknown(&status, &groups, word));
+                }
+            }
+        }
+    };
+    let listed = match &about {
+        StatusView::Groups => Some(["FIND", ""]),
+        StatusView::Host(host) => Some(["HOST", host]),
+        StatusView::Pool(pool) => Some(["POOL", pool]),
+        _ => None,
+    };
+    let is_well = status.health == Health::Ok && is_whole;
+    let status = filter_status(status, &about);
+    let detail = PlanDetail::from_full_flag(options.full);
+    match listed {
+        None => say_document(options.json, &status, || {
+            nodes.with_node_options(&show(&status, &about, detail))
+        })?,
+        Some([kind, of]) => {
+            let list = nodes.query_document::<GroupList>(&["CFG", "STATUS", kind, of]).await?;
+            let list = list.map_err(anyhow::Error::msg)?;
+            say_document(options.json, &list, || {
+                nodes.with_node_options(&(show(&status, &about, detail) + &show_list(&list, detail)))
+            })?;
+        }
+    }
+    Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
+}
+
+async fn fleet(options: &StatusOptions, nodes: &ClusterClient, about: &StatusView) -> anyhow::Result<u8> {
+    let (status, is_whole) = ask(nodes, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
+    say_document(options.json, &status, || {
+        nodes.with_node_options(&show(&status, about, PlanDetail::from_full_flag(options.full)))
+    })?;
+    let is_well = status.health == Health::Ok && is_whole;
+    Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
+}
+
+async fn one_group(options: &StatusOptions, nodes: &ClusterClient, name: &str) -> anyhow::Result<u8> {
+    let words = ["CFG", "STATUS", name];
+    let (status, is_whole) = match ask(nodes, &words, NamedStatus::source).await? {
+        (NamedStatus::Group(status), is_whole) => (status, is_whole),
+        (NamedStatus::RedisCluster(status), _) => {
+            let detail = PlanDetail::from_full_flag(options.full);
+            say_document(options.json, &status, || {
+                nodes.with_node_options(&show_redis_cluster(&status, detail))
+            })?;
+            let is_well = status.redis_cluster.health == Health::Ok && status.source.is_current();
+            return Ok(if is_well { EXIT_OK } else { EXIT_PENDING });
+        }
+    };
+    say_document(options.json, &status, || {
+        nodes.with_node_options(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
+    })?;
+    let takes_writes = status.condition.health == GroupHealth::Ok && status.refuses_writes.is_empty();
+    let is_protected = status
+        .confirmed_writes
+        .as_ref()
+        .is_none_or(|confirmed| confirmed.degraded.is_empty());
+    let is_well =
+        takes_writes && is_protected && status.cannot_fail_over.is_empty() && status.source.is_current() && is_whole;
+    Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
+}
+
+/// A status document, and whether it includes the data that only the leader has.
+type StatusReply<T> = (T, bool);
+
+/// Returns the document of the first node whose state is current, or else the one with the highest
+/// revision. Queries all nodes concurrently, so that a dead node does not delay the others.
+async fn ask<T: Document + DeserializeOwned>(
+    nodes: &ClusterClient,
+    words: &[&str],
+    source: fn(&T) -> &SnapshotOrigin,
+) -> anyhow::Result<StatusReply<T>> {
+    let mut best: Option<StatusReply<T>> = None;
+    let (mut faults, mut is_unknown) = (Vec::new(), false);
+    let asked = nodes
+        .addresses
+        .iter()
+        .map(async |place| (place, call::<T>(nodes, place, words).await));
+    let mut asked: FuturesUnordered<_> = asked.collect();
+    loop {
+        let next = match best {
+            None => asked.next().await,
+            Some(_) => tokio::time::timeout(FOLLOW_UP_TIMEOUT, asked.next())
+                .await
+                .unwrap_or(None),
+        };
+        match next {
+            None => break,
+            Some((_, Ok(answer))) => {
+                let is_current = source(&answer.0).is_current();
+                let revision = |answer: &StatusReply<T>| source(&answer.0).revision;
+                if is_current || best.as_ref().is_none_or(|known| revision(&answer) > revision(known)) {
+                    best = Some(answer);
+                }
+                if is_current {
+                    break;
+                }
+            }
+            Some((place, Err(fault))) => {
+                is_unknown |= fault.is::<NoSuchGroup>();
+                faults.push(format!("the node at {place}: {fault:#}"));
+            }
+        }
+    }
+    let Some(best) = best else {
+        ensure!(!is_unknown, NoSuchGroup);
+        bail!("{}", faults.join("; "));
+    };
+    faults.iter().for_each(|fault| complain!("cfgserver: {fault}"));
+    if !best.1 {
+        complain!(
+            "cfgserver: the leader is not responding: data that only the leader has, such as failing proxies, is missing"
+        );
+    }
+    Ok(best)
+}
+
+async fn call<T: Document + DeserializeOwned>(
+    nodes: &ClusterClient,
+    place: &HostPort,
+    words: &[&str],
+) -> anyhow::Result<StatusReply<T>> {
+    let mut node = NodeClient::connect_to(nodes, place).await?;
+    let mut status: T = match parse_document(node.query(words, CALL_TIMEOUT).await?)? {
+        Ok(status) => status,
+        Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::NoSuchGroup => bail!(NoSuchGroup),
+        Err(refusal) => bail!(refusal),
+    };
+    let further: Vec<Vec<Bytes>> = status.further().into_iter().map(|request| request.0).collect();
+    // Ignore a failure of the follow-up queries: the status is still worth showing without them.
+    let replies = match further.is_empty() {
+        true => Some(Vec::new()),
+        false => node.link.call(&further, FOLLOW_UP_TIMEOUT).await.ok(),
+    };
+    let is_whole = replies.is_some();
+    status.add(&replies.unwrap_or_default());
+    Ok((status, is_whole))
+}
