@@ -30,6 +30,7 @@ mod key_scan;
 mod links;
 mod lost_writes;
 mod managers;
+mod order_authority;
 mod orders;
 mod redis_clusters;
 mod regions;
@@ -37,7 +38,6 @@ mod rollout;
 mod rollout_change;
 mod settings;
 mod settings_survey;
-mod standing;
 mod visits;
 
 use std::future::Future;
@@ -59,11 +59,11 @@ pub use keepers::watch_keepers;
 pub use key_scan::{ScanConnection, clean_up_batch};
 pub use links::{InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, QueryConnection, Request};
 pub use managers::check_no_foreign_sentinels;
+pub use order_authority::{OtherClusterSearch, may_send_orders, poll_other_clusters, yield_to_later_generation};
 pub use orders::{JobDone, open_for_orders, run_job};
 pub use redis_clusters::{ClusterWatch, check_monitor};
 pub use rollout::roll_out;
 pub use settings_survey::{report_settings, survey_settings};
-pub use standing::{OtherClusterSearch, may_send_orders, poll_other_clusters, yield_to_later_generation};
 pub use visits::visit;
 
 /// Maximum number of instances that are queried concurrently.

@@ -1,5 +1,17 @@
 //! A group: a primary, its replicas, their settings, and the failover in progress.
 
+pub(crate) mod auto_failover;
+pub(crate) mod chain;
+pub(crate) mod config;
+pub(crate) mod desired_primary;
+pub(crate) mod durability;
+pub(crate) mod members;
+pub(crate) mod membership;
+pub(crate) mod quarantine;
+pub(crate) mod reads;
+pub(crate) mod region;
+pub(crate) mod setting_overrides;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;

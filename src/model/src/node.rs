@@ -1,5 +1,9 @@
 //! A node of the cluster, as in the replicated state and the Raft membership.
 
+pub(crate) mod order_authority;
+pub(crate) mod protection;
+pub(crate) mod warnings;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

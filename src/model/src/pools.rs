@@ -6,11 +6,11 @@
 
 mod clients;
 mod differences;
-mod fitness;
 mod joined;
 mod lazy;
 mod name;
 mod pool;
+mod read_eligibility;
 mod readable;
 mod relay_needs;
 mod split;
@@ -18,11 +18,11 @@ mod topology;
 
 pub use clients::{AllowlistError, ClientRange, ClientRangeError, ClientRights, PoolAllowlist};
 pub use differences::differences;
-pub use fitness::{ReadEligibility, read_eligibility};
 pub use joined::{JoinedPair, JoinedPoolsRecord, StreamCheck};
 pub use lazy::Lazy;
 pub use name::{PoolName, PoolNameError, ServerName, ServerNameError};
 pub use pool::{KeyOwner, Pool, PoolConfig, PoolConfigError, PoolServer, ReadRules};
+pub use read_eligibility::{ReadEligibility, read_eligibility};
 pub use readable::ReadReplicaSet;
 pub use relay_needs::{
     MARK_PREFIX, PERMISSIONS_SCRIPT, UNSETTLED_SET_KEY, has_expired_events, is_relay_key, with_key_events,

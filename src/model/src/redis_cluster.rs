@@ -4,6 +4,12 @@
 //! The Redis Cluster itself is the only source of truth for its slots and roles. No order is based
 //! on what this record says about them.
 
+pub(crate) mod answers;
+pub(crate) mod slot_sizes;
+pub(crate) mod slot_work;
+pub(crate) mod slots;
+pub(crate) mod snapshot;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;

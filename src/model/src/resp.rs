@@ -8,7 +8,6 @@
 //! Input is bounded before memory is allocated for it, scanned once, and never parsed with
 //! unbounded recursion. The codec does no I/O and does not interpret requests.
 
-mod answer;
 mod boundary;
 mod client_list;
 mod decode;
@@ -19,9 +18,9 @@ mod inline;
 mod number;
 mod record;
 mod reply;
+mod reply_decoder;
 mod words;
 
-pub use answer::ReplyDecoder;
 pub use boundary::{ReplyDecodeError, ReplyLimits};
 pub use client_list::ClientLine;
 pub use decode::{ProtocolError, Request, RequestDecoder, RequestLimits};
@@ -31,3 +30,4 @@ pub use info_fields::info_fields;
 pub use inline::{UnbalancedQuotesError, split_line};
 pub use record::{BulkValue, EncodedMap};
 pub use reply::{Protocol, Reply};
+pub use reply_decoder::ReplyDecoder;

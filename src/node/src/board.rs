@@ -19,12 +19,13 @@
 //! Reads are frequent and never wait: most take a pointer to an immutable value. The board makes no
 //! decisions and holds no queues whose entries must not be lost.
 
+mod access_checks;
 mod lists;
-mod receptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use access_checks::AccessChecks;
 use arc_swap::ArcSwap;
 use cfgserver_api::status::{LoadHistory, MapCache};
 use cfgserver_api::view::{self, LeaderView, LocalKnowledge, SwitchCounts};
@@ -45,7 +46,6 @@ use cfgserver_state::keepers::KeeperRegistry;
 use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyRegistry};
 use cfgserver_state::scripts::PendingScript;
 use lists::CachedLists;
-use receptions::AccessChecks;
 use tokio::sync::{Notify, broadcast};
 
 use crate::LostWritesFolder;

@@ -13,12 +13,12 @@ use cfgserver_model::{
 
 use super::{joined, redis_clusters};
 use crate::diff::pool_events;
-use crate::halves::HALVES_LEVEL;
-use crate::inherit::AffectedGroups;
+use crate::halves::{self, HALVES_LEVEL};
+use crate::inherit::{self, AffectedGroups};
 use crate::{
     AppliedGroup, ApplyOutput, Command, CommandOutcome, DirtyRecords, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Rejection,
-    Rollout, State, bridges, durability, failover, fleet, groups, halves, history, hosts, inherit, invariants,
-    lost_writes, nodes, other_addresses, planned, reads, relocate, restored, rollout, standing, users,
+    Rollout, State, bridges, durability, failover, fleet, groups, history, hosts, invariants, lost_writes, nodes,
+    order_authority, other_addresses, planned, reads, relocate, restored, rollout, users,
 };
 
 /// Applies one committed entry to `state`. Never panics: an invalid entry yields a rejection and
@@ -231,7 +231,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         } => groups::configure(change, name, &monitored(*primary, host, *quorum), settings)?,
         Command::Name { group, on, hosts } => hosts::name(change.group_at_version(*group, *on)?, change, hosts),
         Command::Prove { group, on } => restored::confirm_primary(change.group_at_version(*group, *on)?, change),
-        Command::Stand { on, next } => standing::stand(change, on, next)?,
+        Command::Stand { on, next } => order_authority::stand(change, on, next)?,
         Command::CountOnce {
             group,
             on,

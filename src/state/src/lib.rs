@@ -41,6 +41,7 @@ mod lost_writes;
 mod members;
 mod message_pack;
 mod nodes;
+mod order_authority;
 mod other_addresses;
 mod outcome;
 mod planned;
@@ -54,7 +55,6 @@ mod restored;
 mod rollout;
 mod shared_settings;
 mod splits;
-mod standing;
 #[cfg(feature = "test-support")]
 pub mod testing;
 mod topology;

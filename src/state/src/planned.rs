@@ -153,7 +153,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
                 change.mark_changed();
             }
             if *planned_work == PlannedWorkMode::On {
-                crate::standing::resume(change);
+                crate::order_authority::resume(change);
             }
         }
         PlannedWorkChange::Drain(new) => begin(change, new)?,

@@ -299,7 +299,7 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
         include_str!("../status/redis_clusters.rs"),
         include_str!("../status/redis_clusters/places.rs"),
         include_str!("../status/redis_settings.rs"),
-        include_str!("../status/standing.rs"),
+        include_str!("../status/order_authority.rs"),
         include_str!("../status/write_refusals.rs"),
     ];
     let without_tests = status.map(|text| text.split("#[cfg(test)]").next().unwrap_or_default());

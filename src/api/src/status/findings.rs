@@ -15,7 +15,8 @@ use super::confirmed_writes::{self, ConfirmedWrites};
 use super::drains::{self, is_downtime_expected};
 use super::hosts::{Host, Hosts};
 use super::write_refusals::{by_code, refusing, write_refusals};
-use super::{Finding, GroupHealth, GroupRow, NodeRow, StatusInput, down_since, nodes, standing};
+use super::{Finding, GroupHealth, GroupRow, NodeRow, StatusInput, down_since, nodes};
+use crate::status::order_authority;
 
 /// Maximum number of names in a finding.
 const NAMES_MAX: usize = 1_000;
@@ -186,7 +187,7 @@ impl<'a> GroupIssues<'a> {
         let mut one_copies = of(GroupHealth::OneCopy);
         one_copies.retain(|row| !drains::is_degraded_by_drain(sources, row));
         let all = [
-            standing::only_watches(sources.state),
+            order_authority::only_watches(sources.state),
             without_primary(of(GroupHealth::NoPrimary)),
             refusing(&self.refusing),
             nodes::down(sources, nodes),

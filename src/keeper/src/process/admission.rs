@@ -15,7 +15,7 @@ use futures_util::{StreamExt, stream};
 
 use super::Keeper;
 use super::copy::connect_and_info;
-use super::kept::HostedGroup;
+use super::hosted_group::HostedGroup;
 use super::server::ReplicaHandshake;
 
 /// Minimum interval between two full resyncs of the same replica.

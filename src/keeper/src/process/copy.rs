@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt;
 use tracing::info;
 
 use super::Keeper;
-use super::kept::HostedGroup;
+use super::hosted_group::HostedGroup;
 use super::server::{ReplicaHandshake, StreamStart};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);

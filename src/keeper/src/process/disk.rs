@@ -13,7 +13,7 @@ use cfgserver_model::{DurationMs, Instant, Timestamp};
 use tracing::{info, warn};
 
 use super::Keeper;
-use super::kept::HostedGroup;
+use super::hosted_group::HostedGroup;
 use super::left_behind::{self, ArchivedHistory};
 use super::log;
 

@@ -12,7 +12,7 @@ use cfgserver_state::keepers::{KeeperAssignment, KeeperReport};
 use tracing::{info, warn};
 
 use super::history::HistoryBuffer;
-use super::kept::HostedGroup;
+use super::hosted_group::HostedGroup;
 use super::{Keeper, STOP_TIMEOUT, folder_of, joined, left_behind, source};
 
 /// A group without a stream for this long is reported as faulty. Longer than a failover takes.

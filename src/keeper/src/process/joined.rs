@@ -32,7 +32,7 @@ use cfgserver_state::keepers::{JoinedReport, KeeperAssignment, RelayPair, Stream
 use outdated::SavedFiles;
 use tracing::{info, warn};
 
-use super::kept::HostedGroup;
+use super::hosted_group::HostedGroup;
 use super::{Keeper, STOP_TIMEOUT, folder_of};
 
 /// Relays stop after this long without a reply from a node, because the keeper may have been

@@ -17,7 +17,7 @@ use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::kept::HostedGroup;
+use super::hosted_group::HostedGroup;
 use super::{Keeper, copy, source};
 
 /// The `REPLCONF` option with which a relay of joined pools names the group whose stream it

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::Keeper;
 use super::history::HistoryBuffer;
-use super::kept::{HostedGroup, UpstreamStatus};
+use super::hosted_group::{HostedGroup, UpstreamStatus};
 
 /// Timeout for connecting and for each reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);

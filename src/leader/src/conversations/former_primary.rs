@@ -17,8 +17,8 @@ use cfgserver_state::{Command, HalfData, MembersChange, PlannedWorkChange, State
 use tracing::{info, warn};
 
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
+use crate::conversations::order_authority::open_beside;
 use crate::conversations::settings::change_settings;
-use crate::conversations::standing::open_beside;
 use crate::conversations::visits::fetch_info;
 use crate::conversations::{Fence, LeaderContext, LeaderObservations};
 

@@ -12,7 +12,7 @@ use cfgserver_model::{Group, InstanceConnectInfo, InstanceInfo, Term};
 use cfgserver_state::State;
 
 use crate::conversations::drain::{logins, read_settings};
-use crate::conversations::standing::open_beside;
+use crate::conversations::order_authority::open_beside;
 use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
 
 const OTHER_PROCESS: &str = "a different process is now running at this address";

@@ -20,8 +20,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::{info, warn};
 
+use crate::conversations::order_authority::{may_send_orders_to, open_beside};
 use crate::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
-use crate::conversations::standing::{may_send_orders_to, open_beside};
 use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
 
 /// Timeout for a settings change. `CONFIG REWRITE` may wait for a slow disk.

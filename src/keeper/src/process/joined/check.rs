@@ -15,7 +15,7 @@ use cfgserver_relay::{
 use cfgserver_state::keepers::{CheckedGroup, StreamCheckReport};
 
 use super::super::Keeper;
-use super::super::kept::HostedGroup;
+use super::super::hosted_group::HostedGroup;
 use super::notes::stream_head;
 use super::primary::REPLY_TIMEOUT;
 use super::streams::LocalStream;

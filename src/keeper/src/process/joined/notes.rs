@@ -21,7 +21,7 @@ use cfgserver_state::keepers::KeeperGroupConfig;
 use tracing::warn;
 
 use super::super::Keeper;
-use super::super::kept::HostedGroup;
+use super::super::hosted_group::HostedGroup;
 use super::primary::{REPLY_TIMEOUT, arg, milliseconds};
 use super::streams::LocalStream;
 

@@ -11,7 +11,7 @@ use cfgserver_redis::{CommandReader, InstanceTarget, Link, ResyncError, StreamCo
 use cfgserver_relay::{RelaySide, StreamUnit, UnitAssembler};
 use cfgserver_state::keepers::PairSide;
 
-use super::super::kept::HostedGroup;
+use super::super::hosted_group::HostedGroup;
 use super::super::server::RELAY_OPTION;
 use super::RelayStopReason;
 use super::primary::REPLY_TIMEOUT;

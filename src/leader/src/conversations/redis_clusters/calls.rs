@@ -11,7 +11,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, InstanceInfo, Instant, Term};
 
 use super::slot_verify::Verification;
-use crate::conversations::standing::open_beside;
+use crate::conversations::order_authority::open_beside;
 use crate::conversations::visits::read_info;
 use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, QueryConnection, Request};
 

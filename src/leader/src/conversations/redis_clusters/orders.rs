@@ -14,7 +14,7 @@ use cfgserver_state::State;
 use tracing::{info, warn};
 
 use crate::conversations::drain::read_settings;
-use crate::conversations::standing::{may_send_orders_to, open_beside};
+use crate::conversations::order_authority::{may_send_orders_to, open_beside};
 use crate::conversations::{Fence, LeaderContext, QUERY_TIMEOUT, Request, access, all};
 
 /// Maximum time between planning a step and sending its orders. After that the snapshot may be

@@ -25,7 +25,7 @@ use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused
 use super::sizes::{SizedKeys, measure};
 use super::slot_views::{Primaries, SLOTS_AT_ONCE, SlotViews};
 use super::watch::{commit_work, step_input};
-use crate::conversations::standing::may_send_orders_to;
+use crate::conversations::order_authority::may_send_orders_to;
 use crate::conversations::{Fence, Request, all};
 
 /// Time budget of one job. The next turn continues with a new snapshot.

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{RedisClusterName, RedisClusterSnapshot};
-use crate::{Address, Group, GroupId, Instant, RequiredCommand, Sighting};
+use crate::{Address, Group, GroupId, Instant, RedisClusterName, RedisClusterSnapshot, RequiredCommand, Sighting};
 
 /// One unit of work in building a large reply.
 pub type ReplyJob<'a> = Box<dyn FnOnce() + Send + 'a>;

@@ -16,9 +16,9 @@ use cfgserver_io::{Guard, lock, watch};
 use cfgserver_model::{Address, GroupName, Instant, Timestamp};
 use cfgserver_state::keepers::KeeperGroupConfig;
 
-use super::history::{HistoryBuffer, HistoryRead};
-use super::left_behind;
-use super::log::SegmentLog;
+use crate::process::history::{HistoryBuffer, HistoryRead};
+use crate::process::left_behind;
+use crate::process::log::SegmentLog;
 
 /// A keeper's runtime state for one group: its history, its disk log and its upstream source.
 ///

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::MyId;
-use crate::ClusterId;
+use crate::{ClusterId, MyId};
 
 /// Whether a cluster may send orders to instances.
 ///

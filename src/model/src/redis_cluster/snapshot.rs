@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{
+use crate::{
     Address, ClusterNodeId, ClusterNodeReport, DurationMs, FailureFlag, InstanceInfo, Instant, NodeLine, NotableSlots,
     Role, RunId, ShardNumber, Slots, StreamHistory,
 };

@@ -4,8 +4,8 @@ use bytes::{Bytes, BytesMut};
 use redis_protocol::resp2::decode::decode_bytes;
 use redis_protocol::resp2::types::BytesFrame;
 
-use super::boundary::{Boundary, ReplyDecodeError, ReplyLimits};
-use super::reply::Reply;
+use crate::resp::boundary::{Boundary, ReplyDecodeError, ReplyLimits};
+use crate::resp::reply::Reply;
 
 /// Bulk strings from this size on stay in the read buffer; smaller ones are copied, so that they do not keep the buffer
 /// alive.

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::redis_settings::RedisValueKind;
-use super::{Address, ClusterNodeId, RunId, ShardNumber, Slots, Timestamp, is_default};
+use crate::redis_settings::RedisValueKind;
+use crate::{Address, ClusterNodeId, RunId, ShardNumber, Slots, Timestamp, is_default};
 
 /// The numbers of shards and replicas that the fleet file asks for; `None` where unspecified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use cfgserver_state::State;
 
-use super::Finding;
+use crate::status::Finding;
 
 /// Returns a finding with the reason if the cluster sends no commands to its instances.
 pub(super) fn only_watches(state: &State) -> Option<Finding> {

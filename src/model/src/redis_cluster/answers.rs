@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{
+use crate::{
     Address, AtomicMigrationProtocol, ClusterNodeId, DurationMs, HostPort, InstanceInfo, Instant, Slots, WriteRefusal,
 };
 
