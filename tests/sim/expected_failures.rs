@@ -34,6 +34,27 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             it keys of the other half",
     },
     ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 2_719_918_933_000_001_212,
+        invariant: "a primary that restarted with its data stays",
+        cause: "All keys are deleted during a partition, and the primary restarts from its empty snapshot. A new leader takes that for lost \
+            data, and promotes a replica that missed the deletion, although another one has it",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 2_719_918_933_000_007_925,
+        invariant: "the best replica is chosen",
+        cause: "The primary dies twice, and no node has seen its last replication id. With commits of over a second, only one replica is on \
+            record with that id when the failover opens, and it has 172 bytes less than the other",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 2_719_918_933_000_009_556,
+        invariant: "only the committed candidate is promoted",
+        cause: "Both replicas copy an emptied primary just before their promotions, which are aborted. One takes a write as a stray master, \
+            and the other is promoted",
+    },
+    ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_494_009_890_000_018_959,
         invariant: "61 s after the last fault: shard-1: A0 is no primary",

@@ -4,6 +4,7 @@
 //! and goes on: that is the race of a restart, which no failover has caused.
 
 use cfgserver_failover::planner::Order;
+use cfgserver_model::NodeId;
 use cfgserver_state::Command;
 
 use super::exemptions::Exemption;
@@ -60,40 +61,49 @@ impl Confirmed {
         ))
     }
 
-    /// A primary that came back empty has no replica yet, and the nodes attach one that has confirmed writes.
-    fn forbid_erasing(&self, scene: &dyn Scene, replica: Index) -> Result<(), String> {
-        let fleet = scene.fleet();
+    /// A primary that came back empty has had no replica yet, and a node orders one that has confirmed writes to attach.
+    fn forbid_erasing(&self, scene: &dyn Scene, node: NodeId, replica: Index) -> Result<(), String> {
+        let (fleet, group) = (scene.fleet(), the_group(&scene.state()));
         let is_emptied = |who: &Index| {
             let server = &fleet.servers[*who];
-            self.succession.is_restarted_primary(scene, *who) && !server.found_file && server.loaded_keys == 0
+            let is_alone = !server.has_backlog && fleet.copies(*who).next().is_none();
+            self.succession.is_restarted_primary(scene, *who)
+                && is_alone
+                && !server.found_file
+                && server.loaded_keys == 0
         };
-        let attached = &fleet.servers[replica];
-        let is_joined = |who: &Index| {
-            attached.follows == Some(fleet.servers[*who].address) && attached.ordered_to_follow_at == Some(scene.now())
-        };
-        let Some(primary) = self.succession.primary().filter(is_emptied).filter(is_joined) else {
+        let Some(primary) = self.succession.primary().filter(is_emptied) else {
             return Ok(());
         };
-        let is_first = fleet.copies(primary).all(|(who, ..)| who == replica);
+        let (emptied, attached) = (&fleet.servers[primary], &fleet.servers[replica]);
         let mut writes = self.writes.iter().map(|(write, _)| write).chain(&self.contested);
         let erased = writes.find(|write| fleet.has_write(replica, **write) && !fleet.has_write(primary, **write));
         // The keys are gone anyway if a later write has deleted the last one.
         let is_emptied_later = |who: Index| {
-            who == replica && fleet.keys(who) == 0
-                || who != primary && fleet.keys(who) == 0 && fleet.missed_writes(replica, who).is_some()
+            fleet.keys(who) == 0 && (who == replica || who != primary && fleet.missed_writes(replica, who).is_some())
         };
-        // An order names an address, and the process there can change while the order is on its way.
-        let is_unseen = scene.now() - fleet.servers[primary].stopped_at < 1_000;
-        // Redis 6 looks the same after loading an emptied data set, which would be newer than the file of a restarted replica.
-        let is_ambiguous = fleet.servers[primary].version < "7" && attached.starts > 1 && !attached.was_in_sync;
-        match erased.filter(|_| is_first && !(0..fleet.servers.len()).any(is_emptied_later)) {
-            None => Ok(()),
-            Some(_) if Exemption::Race.applies(scene, is_unseen || is_ambiguous) => Ok(()),
-            Some(write) => Err(format!(
-                "{} has the confirmed {write:?}, and is attached to the emptied {}",
-                fleet.servers[replica].name, fleet.servers[primary].name
-            )),
+        let Some(write) = erased.filter(|_| !(0..fleet.servers.len()).any(is_emptied_later)) else {
+            return Ok(());
+        };
+        let read = scene.received(node, group.id, group.primary).info;
+        let is_unseen = !emptied.running || read.is_none_or(|(_, info)| info.run_id != emptied.run_id());
+        // Redis 6 does not show what it loaded. Only a leader that saw it without keys knows, and then it may have loaded an emptied data
+        // set, which is newer than the file of a restarted replica.
+        let uptime_ms = scene.now() - emptied.started_at;
+        let is_ambiguous =
+            emptied.version < "7" && (attached.starts > 1 && !attached.was_in_sync || scene.settled_ms() < uptime_ms);
+        // Redis reports its uptime in whole seconds.
+        let was_given_up = group
+            .config
+            .accept_loss_after_ms
+            .is_some_and(|ms| uptime_ms + 1_000 >= ms);
+        if Exemption::Race.applies(scene, is_unseen || is_ambiguous) || was_given_up && attached.starts > 1 {
+            return Ok(());
         }
+        Err(format!(
+            "{} has the confirmed {write:?}, and is attached to the emptied {}",
+            attached.name, emptied.name
+        ))
     }
 }
 
@@ -145,11 +155,18 @@ impl Invariant for Confirmed {
                     None => Ok(()),
                 }
             }
-            Fact::OrderDone {
-                server,
-                order: Order::ReplicaOf { .. },
+            Fact::OrderSent {
+                node,
+                address,
+                order: Order::ReplicaOf { primary, .. },
+                repeated: false,
                 ..
-            } if wanted > 0 => self.forbid_erasing(scene, *server),
+            } if wanted > 0 && *primary == the_group(&scene.state()).primary => match fleet.at(*address) {
+                Some(replica) if fleet.servers[replica].follows != Some(*primary) => {
+                    self.forbid_erasing(scene, *node, replica)
+                }
+                _ => Ok(()),
+            },
             Fact::Committed {
                 command, before, after, ..
             } if before.groups().next().is_some()
