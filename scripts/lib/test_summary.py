@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-SLOWEST = 20
+COSTLIEST = 15
 
 
 class PhaseStart(NamedTuple):
@@ -20,12 +20,37 @@ class PhaseStart(NamedTuple):
         return cls(name, float(wall), int(ticks) / os.sysconf("SC_CLK_TCK"))
 
 
-def print_slowest_tests(junit: Path) -> None:
-    cases = ElementTree.parse(junit).iter("testcase")
-    times = sorted(((float(case.get("time", "0")), case.attrib["name"]) for case in cases), reverse=True)
-    print(f"slowest of {len(times)} tests")
-    for seconds, name in times[:SLOWEST]:
-        print(f"{seconds:8.1f} s  {name}")
+class Cost(NamedTuple):
+    cpu: float
+    wall: float
+    area: str
+    test: str
+
+
+def read_costs(junit: Path) -> list[Cost]:
+    ticks = {}
+    recorded = junit.with_name("cpu")
+    for line in recorded.read_text().splitlines() if recorded.exists() else []:
+        count, binary, test = line.split(maxsplit=2)
+        ticks[binary, test] = int(count)
+    costs = []
+    for case in ElementTree.parse(junit).iter("testcase"):
+        binary, test = case.attrib["classname"], case.attrib["name"]
+        area = f"it::{test.split('::')[0]}" if binary == "cfgserver::it" else binary.removeprefix("cfgserver").lstrip("-:")
+        costs.append(Cost(ticks.get((binary, test), 0) / os.sysconf("SC_CLK_TCK"), float(case.get("time", "0")), area, test))
+    return costs
+
+
+def print_costs(junit: Path) -> None:
+    costs = read_costs(junit)
+    areas = []
+    for area in {cost.area for cost in costs}:
+        own = [cost for cost in costs if cost.area == area]
+        areas.append(Cost(sum(cost.cpu for cost in own), sum(cost.wall for cost in own), area, f"{area} ({len(own)} tests)"))
+    for title, rows in [(f"costliest of {len(costs)} tests", costs), ("costliest areas", areas)]:
+        print(f"{'CPU':>10}{'wall':>10}  {title}")
+        for row in sorted(rows, reverse=True)[:COSTLIEST]:
+            print(f"{row.cpu:8.1f} s{row.wall:8.1f} s  {row.test}")
 
 
 def print_sweeps(sweeps: Path) -> None:
@@ -44,7 +69,7 @@ def print_phases(phases: Path) -> None:
 
 def main() -> None:
     folder = Path(sys.argv[1])
-    for name, show in [("junit.xml", print_slowest_tests), ("sweeps", print_sweeps), ("phases", print_phases)]:
+    for name, show in [("junit.xml", print_costs), ("sweeps", print_sweeps), ("phases", print_phases)]:
         if (folder / name).exists():
             show(folder / name)
 

@@ -1,13 +1,9 @@
-//! The proxies of the twemproxy family that speak to a Sentinel: test doubles as strict as they are.
+//! Proxies, their agent, and splits of pools.
 
-mod captures;
-mod crowd;
-mod driver;
-mod history;
-mod roles;
-mod scenarios_face;
-mod scenarios_foreign;
-mod scenarios_nodes;
-mod scenarios_start;
-mod scenarios_switch;
-mod stage;
+pub(crate) mod agent;
+mod agent_output;
+mod proxy_listen;
+mod ring;
+mod sentinel_aware;
+mod splitting;
+mod topology;

@@ -9,8 +9,8 @@
 //! determines their servers, and a restart for a planned change waits for the cluster's permit
 //! (`report`).
 //!
-//! [`proxy_file`] parses and edits the config file. The agent must not send commands to Redis
-//! instances or depend on the crates of a running node.
+//! [`proxy_file`] parses and edits the config file. The agent must not depend on the crates of a running
+//! node, or reconfigure an instance: it only closes its proxy's connections to a former primary.
 
 pub mod config;
 pub mod deliver;

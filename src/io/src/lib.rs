@@ -2,7 +2,7 @@
 //!
 //! No other crate reads the time, opens a socket, spawns a task or generates random numbers, so a
 //! simulation only has to replace these modules. This crate must not know about Redis, Raft or
-//! fleets.
+//! fleets, apart from the names of the fail points in [`testing`].
 #![allow(clippy::disallowed_types, reason = "this crate wraps them")]
 
 pub use cfgserver_model::locks::{Guard, lock};

@@ -10,12 +10,14 @@
     reason = "no public API"
 )]
 
+pub mod archives;
 pub mod certificates;
 pub mod chance;
 pub mod checkers;
 pub mod client;
 pub mod cluster;
 pub mod contents;
+pub mod damage;
 mod folders;
 pub mod golden;
 mod group;
@@ -24,6 +26,7 @@ mod ports;
 pub mod process;
 pub mod proxies;
 mod redis;
+pub mod repository;
 mod subscriber;
 mod timing;
 
@@ -40,7 +43,7 @@ pub use group::Group;
 pub use node::{Node, NodeOptions, cfgserver, program, shown, without_settings};
 pub use ports::reserved_port;
 pub use process::Process;
-pub use redis::{Redis, release};
+pub use redis::{Redis, SENTINEL_PERMISSIONS, release};
 pub use subscriber::{Heard, Subscriber};
 pub use timing::bench_limit;
 

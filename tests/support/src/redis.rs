@@ -7,6 +7,10 @@ use std::{fs, io};
 
 use super::{Client, Lab, Process, SOON, Value, skip, wait_until};
 
+/// The permissions that the Redis documentation names for the user of a Sentinel.
+pub const SENTINEL_PERMISSIONS: &str = "allchannels +multi +slaveof +ping +exec +subscribe +config|rewrite +role +publish +info \
+                                     +client|setname +client|kill +script|kill";
+
 /// Keys of 4 KiB that one request writes.
 const KEYS_AT_ONCE: usize = 2_048;
 

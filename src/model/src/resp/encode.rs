@@ -1,8 +1,11 @@
-//! Encoder of replies, in RESP2 or RESP3, and of requests to instances and peers.
+//! Encoder of replies, in RESP2 or RESP3, which builds no frames on the way. redis-protocol encodes the requests to instances and peers.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use redis_protocol::resp2::encode::extend_encode_borrowed;
+use redis_protocol::resp2::types::BorrowedFrame;
+use smallvec::SmallVec;
 
 use super::reply::{Protocol, Reply};
 
@@ -43,11 +46,14 @@ pub fn request<const N: usize>(parts: [&str; N]) -> Vec<Bytes> {
 }
 
 /// Appends a request: an array of bulk strings.
+#[expect(
+    clippy::expect_used,
+    reason = "the library first extends the buffer by the frame's length"
+)]
 pub fn encode_request(arguments: &[impl AsRef<[u8]>], out: &mut BytesMut) {
-    put_header(b'*', arguments.len() as i64, out);
-    for argument in arguments {
-        put_bulk(argument.as_ref(), out);
-    }
+    let words = arguments.iter().map(|word| BorrowedFrame::BulkString(word.as_ref()));
+    let words: SmallVec<[_; 8]> = words.collect();
+    extend_encode_borrowed(out, &BorrowedFrame::Array(&words), false).expect("a request always encodes");
 }
 
 fn either<T>(protocol: Protocol, resp2: T, resp3: T) -> T {
@@ -257,5 +263,119 @@ mod tests {
         let mut out = BytesMut::new();
         encode_request(&["GET", "a\r\n"], &mut out);
         assert_eq!(&out[..], b"*2\r\n$3\r\nGET\r\n$3\r\na\r\n\r\n");
+    }
+
+    #[test]
+    fn redis_protocol_reads_every_reply_as_meant() {
+        use redis_protocol::resp2::{self, types::OwnedFrame as Two};
+        use redis_protocol::resp3::{self, types::OwnedFrame as Three, types::VerbatimStringFormat};
+
+        let two = |text: &str| Two::BulkString(text.into());
+        let three = |text: &str| Three::BlobString {
+            data: text.into(),
+            attributes: None,
+        };
+        let words = || vec![Reply::bulk("a\r\nb"), Reply::bulk("")];
+        let (twos, threes) = (
+            || Two::Array(vec![two("a\r\nb"), two("")]),
+            || [three("a\r\nb"), three("")],
+        );
+        let cases = [
+            (
+                Reply::OK,
+                Two::SimpleString("OK".into()),
+                Three::SimpleString {
+                    data: "OK".into(),
+                    attributes: None,
+                },
+            ),
+            (
+                Reply::error("ERR a\nb"),
+                Two::Error("ERR a b".into()),
+                Three::SimpleError {
+                    data: "ERR a b".into(),
+                    attributes: None,
+                },
+            ),
+            (
+                Reply::Integer(i64::MIN),
+                Two::Integer(i64::MIN),
+                Three::Number {
+                    data: i64::MIN,
+                    attributes: None,
+                },
+            ),
+            (Reply::Null, Two::Null, Three::Null),
+            (Reply::NullArray, Two::Null, Three::Null),
+            (
+                Reply::Array(words()),
+                twos(),
+                Three::Array {
+                    data: threes().into(),
+                    attributes: None,
+                },
+            ),
+            (
+                Reply::Set(words()),
+                twos(),
+                Three::Set {
+                    data: threes().into_iter().collect(),
+                    attributes: None,
+                },
+            ),
+            (
+                Reply::Push(words()),
+                twos(),
+                Three::Push {
+                    data: threes().into(),
+                    attributes: None,
+                },
+            ),
+            (
+                Reply::Map(vec![(Reply::bulk("a\r\nb"), Reply::bulk(""))]),
+                twos(),
+                Three::Map {
+                    data: [threes().into()].into_iter().collect(),
+                    attributes: None,
+                },
+            ),
+            (
+                Reply::Verbatim("a\n".into()),
+                two("a\n"),
+                Three::VerbatimString {
+                    data: "a\n".into(),
+                    format: VerbatimStringFormat::Text,
+                    attributes: None,
+                },
+            ),
+            (
+                Reply::Endpoint("10.0.100.7:6379".parse().unwrap()),
+                Two::Array(vec![two("10.0.100.7"), two("6379")]),
+                Three::Array {
+                    data: vec![three("10.0.100.7"), three("6379")],
+                    attributes: None,
+                },
+            ),
+        ];
+        for (reply, in_two, in_three) in cases {
+            let (two, three) = both(&reply);
+            assert_eq!(
+                resp2::decode::decode(two.as_bytes()).unwrap(),
+                Some((in_two, two.len()))
+            );
+            assert_eq!(
+                resp3::decode::complete::decode(three.as_bytes()).unwrap(),
+                Some((in_three, three.len()))
+            );
+        }
+    }
+
+    #[test]
+    fn a_request_is_appended_whole_whatever_the_digits_of_its_lengths() {
+        for length in [0, 1, 9, 10, 99, 100, 999, 1_000, 999_999, 1_000_000] {
+            let (word, mut out) = ("x".repeat(length), BytesMut::from("before"));
+            encode_request(&[&word], &mut out);
+            assert_eq!(out, format!("before*1\r\n${length}\r\n{word}\r\n"));
+        }
     }
 }

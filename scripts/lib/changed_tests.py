@@ -1,0 +1,92 @@
+"""Selects the tests that changed files can affect, for `scripts/test --changed`.
+
+Reads paths from standard input. Prints a nextest filter, then `yes` or `no` for building the simulators. Says on standard error
+what is left out.
+"""
+
+import json
+import re
+import subprocess
+import sys
+from typing import Iterable
+
+FOLDERS = ("core", "tools", "proxies", "redis_cluster", "regions", "containers")  # of tests/it
+BINARIES = ("clients", "hosts", "sim")
+SUITES = frozenset(FOLDERS + BINARIES)
+
+# The suites that a path affects, beside the tests of its crate and that crate's dependants. Every pattern that matches counts, and a
+# path that matches none affects everything.
+AFFECTS = {
+    r"src/agent/": {"proxies"},
+    r"src/keeper/": {"regions"},
+    r"src/relay/": {"regions", "sim"},
+    r"src/supervisor/": {"containers"},
+    r"src/fake-fleet/": {"core"},
+    r"src/ctl/": {"tools"},
+    r"src/ctl/.*redis_cluster": {"redis_cluster"},
+    r"src/ctl/.*(region|joined)": {"regions"},
+    r"src/ctl/.*(prox|pools|split|drain)": {"proxies"},
+    r"src/[^/]+/tests/": set(),
+    r"tests/sim/": {"sim"},
+    r"tests/hosts/": {"hosts"},
+    r"tests/clients/": {"clients", "regions"},
+    r"(docs/|README\.md$)": {"tools", "core", "hosts"},
+    **{rf"tests/it/{folder}[/.]": {folder} for folder in FOLDERS},
+}
+# Crates whose tests compare the manual with the code.
+READ_THE_MANUAL = {"cfgserver-api", "cfgserver-cli", "cfgserver-ctl", "cfgserver-node"}
+# These hold for every part of the program.
+ALWAYS = "binary_id(cfgserver::it) & test(/^tools::(interface|log_fields|released_state|sources|tables)::/)"
+
+
+def dependants() -> dict[str, set[str]]:
+    """Returns the crates that depend on each crate directly."""
+    metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--offline", "--format-version=1"])
+    packages = json.loads(metadata)["packages"]
+    return {
+        package["name"]: {other["name"] for other in packages if any(one["name"] == package["name"] for one in other["dependencies"])}
+        for package in packages
+    }
+
+
+def with_dependants(crates: Iterable[str], above: dict[str, set[str]]) -> set[str]:
+    found: set[str] = set()
+    pending = [crate for crate in crates if crate in above]
+    while pending:
+        crate = pending.pop()
+        pending.extend(above[crate] - found)
+        found.add(crate)
+    return found
+
+
+def main() -> None:
+    above = dependants()
+    suites: set[str] = set()
+    crates: set[str] = set()
+    for path in sys.stdin.read().splitlines():
+        matches = [affected for pattern, affected in AFFECTS.items() if re.match(pattern, path)]
+        if not matches:
+            print(f"{path} can affect every test", file=sys.stderr)
+            print("all()\nyes")
+            return
+        suites.update(*matches)
+        if inside := re.match(r"src/([^/]+)/(tests/)?", path):
+            crate = f"cfgserver-{inside[1]}"
+            crates |= {crate} if inside[2] else with_dependants([crate], above)
+        elif path.endswith(".md"):
+            crates |= READ_THE_MANUAL
+    # The tests of these two are the suites.
+    selectable = set(above) - {"cfgserver", "cfgserver-sim"}
+    terms = [ALWAYS]
+    terms += [f"package(={crate})" for crate in sorted(crates & selectable)]
+    terms += [f"binary_id(cfgserver::it) & test(/^{folder}::/)" for folder in FOLDERS if folder in suites]
+    terms += [f"binary(={binary})" for binary in BINARIES if binary in suites]
+    for what, names in [("suites", SUITES - suites), ("crates", selectable - crates)]:
+        left_out = ", ".join(sorted(name.removeprefix("cfgserver-") for name in names))
+        print(f"{what} left out: {left_out or 'none'}", file=sys.stderr)
+    print(" | ".join(f"({term})" for term in terms))
+    print("yes" if "sim" in suites else "no")
+
+
+if __name__ == "__main__":
+    main()

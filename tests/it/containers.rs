@@ -1,0 +1,3 @@
+//! `cfgserver run`.
+
+pub(crate) mod supervised;

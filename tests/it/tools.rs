@@ -1,0 +1,16 @@
+//! The subcommands for operators, the manual, and compatibility with earlier releases.
+
+mod apply;
+mod history;
+mod import;
+mod interface;
+mod leaks;
+mod log_fields;
+mod logins;
+mod other_servers;
+mod released_state;
+mod rollouts;
+mod sources;
+pub(crate) mod status;
+mod tables;
+mod typed;
