@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_keeper::KeeperConfig;
 use cfgserver_model::Address;
 use clap::Args;
 
+use crate::log_args::LogArgs;
 use crate::nodes::{NodesArgs, nodes};
 use crate::run::run_keeper;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
@@ -42,12 +42,8 @@ pub(super) struct KeeperArgs {
     disk_bytes: BoundedInt<{ 64 << 20 }, { 1 << 50 }>,
     #[command(flatten)]
     nodes: NodesArgs,
-    /// Log level
-    #[arg(long, value_name = "LEVEL", default_value = "info")]
-    log_level: LogLevel,
-    /// Log format
-    #[arg(long, value_name = "FORMAT", default_value = "text")]
-    log_format: LogFormat,
+    #[command(flatten)]
+    log: LogArgs,
 }
 
 pub(super) fn read(mut line: KeeperArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
@@ -73,6 +69,6 @@ pub(super) fn read(mut line: KeeperArgs, variables: EnvVars) -> Result<Invocatio
         tls,
     };
     Ok(Invocation::tool(move || {
-        Ok(run_keeper(&config, line.log_level, line.log_format))
+        Ok(run_keeper(&config, line.log.log_level, line.log.log_format))
     }))
 }

@@ -16,6 +16,7 @@ mod help;
 mod import;
 mod keeper;
 mod layer;
+mod log_args;
 mod manual;
 mod nodes;
 mod peers;

@@ -4,7 +4,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use cfgserver_ctl::changes::parse_duration_arg;
-use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_model::{DurationMs, GroupName, HostPort};
 use cfgserver_node::open_files;
 use cfgserver_supervisor::{Password, RedisCommand, RunConfig};
@@ -12,6 +11,7 @@ use clap::Args;
 use tokio::runtime;
 
 use crate::import::PrefixedEnv;
+use crate::log_args::LogArgs;
 use crate::nodes::{NODES, NodesArgs, nodes};
 use crate::run::run_on;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
@@ -69,12 +69,8 @@ pub(super) struct RunArgs {
     grace_period: DurationMs,
     #[command(flatten)]
     nodes: NodesArgs,
-    /// Log level
-    #[arg(long, value_name = "LEVEL", default_value = "info")]
-    log_level: LogLevel,
-    /// Log format
-    #[arg(long, value_name = "FORMAT", default_value = "text")]
-    log_format: LogFormat,
+    #[command(flatten)]
+    log: LogArgs,
     /// The command that starts Redis or Valkey
     #[arg(value_name = "COMMAND", last = true, required = true)]
     command: Vec<String>,
@@ -154,7 +150,7 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
     Ok(Invocation::tool(move || {
         // A single thread is enough, as for Redis: every ready instance forwards clients, which spreads the load.
         let mut runtime = runtime::Builder::new_current_thread();
-        Ok(run_on(&mut runtime, line.log_level, line.log_format, async {
+        Ok(run_on(&mut runtime, line.log.log_level, line.log.log_format, async {
             if config.primary_listen.is_some() {
                 open_files::raise_open_files(2 * config.connections_max);
             }

@@ -75,8 +75,7 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeper: Option<Address>,
     /// Candidates of aborted failovers, and primaries that had stepped down for one, with the time
-    /// of the abort. A delayed command to promote them may still take effect. Recorded only if
-    /// regions are configured.
+    /// of the abort. A delayed command to promote them may still take effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub given_up: BTreeMap<Address, Timestamp>,
     /// The writes lost by the last switch, known once its former primary is reachable again.

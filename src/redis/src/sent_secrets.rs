@@ -50,11 +50,15 @@ impl SentSecrets {
             return;
         }
         let is_of_users = request[0].eq_ignore_ascii_case(b"ACL");
+        let is_migrate = request[0].eq_ignore_ascii_case(b"MIGRATE");
         for (at, word) in request.iter().enumerate() {
             let behind = request.get(at + 1..).unwrap_or_default();
             match &word[..] {
-                // AUTH takes an optional user name before the password.
-                name if name.eq_ignore_ascii_case(b"auth") => {
+                name if is_migrate && name.eq_ignore_ascii_case(b"auth") => {
+                    behind.first().into_iter().for_each(|password| self.add(password));
+                }
+                // Otherwise a user name may precede the password.
+                name if name.eq_ignore_ascii_case(b"auth") || is_migrate && name.eq_ignore_ascii_case(b"auth2") => {
                     if let Some(password) = behind.get(1).or(behind.first()) {
                         self.add(password);
                     }
@@ -158,6 +162,8 @@ mod tests {
             &["HELLO", "3", "AUTH", "joe", password],
             &["CONFIG", "SET", "maxmemory", "1", "masterauth", password],
             &["CONFIG", "SET", "primaryauth", password],
+            &["MIGRATE", "h", "1", "", "0", "1", "AUTH", password, "KEYS", "a"],
+            &["MIGRATE", "h", "1", "", "0", "1", "AUTH2", "joe", password, "KEYS", "a"],
             &["ACL", "SETUSER", "joe", "on", ">Top Secret/77"],
             &["SENTINEL", "SET", "g", "auth-pass", password],
         ] {

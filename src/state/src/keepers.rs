@@ -85,7 +85,7 @@ fn uncounted(group: &Group) -> Option<&Switch> {
 /// Describes how a keeper replicates one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeeperGroupConfig {
-    /// The instances to replicate from, in order of preference. The last one is the primary.
+    /// The instances to replicate from, in order of preference. The primary comes last, and not at all with `confirming-replicas`.
     pub sources: Vec<Address>,
     /// All addresses of the group's instances. The keeper serves the stream to no others.
     pub instances: BTreeSet<Address>,

@@ -124,14 +124,8 @@ pub(crate) async fn identify(name: &HostPort) -> anyhow::Result<StartReport> {
 
 /// Returns the addresses of a host: none if DNS says that it does not exist, and an error if DNS fails.
 pub(crate) async fn resolve(host: &str) -> std::io::Result<Vec<IpAddr>> {
-    // The standard library reports the resolver's error only as text: glibc's and musl's.
-    const MISSING: [&str; 3] = [
-        "Name or service not known",
-        "No address associated",
-        "Name does not resolve",
-    ];
     match net::resolve(host.to_owned(), RESOLVE_TIMEOUT).await {
-        Err(error) if MISSING.iter().any(|text| error.to_string().contains(text)) => Ok(Vec::new()),
+        Err(error) if net::is_unknown_host(&error) => Ok(Vec::new()),
         found => found,
     }
 }

@@ -57,14 +57,14 @@ impl Simulation {
             replicas,
             ..
         } = waiter;
+        let fewest = self.core.fleet.fewest_confirmations.get_or_insert(replicas);
+        *fewest = replicas.min(*fewest);
         let instance = &self.core.fleet.servers[server];
         let is_connected = instance.alive() && instance.starts == waiter.starts && instance.is_primary();
         if !is_connected || replicas == 0 || self.core.now > waiter.until {
             return;
         }
         if self.core.fleet.confirmations(server, write) >= replicas as usize {
-            let fewest = self.core.fleet.fewest_confirmations.get_or_insert(replicas);
-            *fewest = replicas.min(*fewest);
             return self.core.fact(Fact::WriteConfirmed {
                 server,
                 write,

@@ -47,7 +47,7 @@ fn has_lost_its_witnesses(scene: &dyn Scene, group: &Group, primary: Index) -> b
     };
     // A confirmed write is on N replicas, so fewer losses leave a witness, unless a switch has changed who the replicas are.
     let confirming = fleet.fewest_confirmations.filter(|_| group.config_epoch == 0);
-    let has_lost_all = lost >= confirming.unwrap_or(1) as usize
+    let has_lost_all = lost >= confirming.unwrap_or(1).max(1) as usize
         || others().any(|who| fleet.servers[who].starts > 1 && has_most(who))
         || instance.starts + u32::from(instance.asks_since.is_some()) > 2;
     let is_ahead_of_all = |who: Index| {

@@ -127,15 +127,16 @@ fn is_rebindable(authority: &[u8]) -> bool {
 /// high as plain text.
 fn prefers_html(accepted: &[u8]) -> bool {
     let accepted = std::str::from_utf8(accepted).unwrap_or_default().to_ascii_lowercase();
-    // The default weight is 1, the maximum. Weights have one digit before the point, so they compare as text.
+    // The default weight is 1, the maximum. Without trailing zeros, weights compare as text.
     let weight = |wanted: &str| {
         let mut types = accepted.split(',').map(|one| one.split(';').map(str::trim));
         types.find_map(|mut parts| {
             let is_it = parts.next() == Some(wanted);
-            is_it.then(|| parts.find_map(|part| part.strip_prefix("q=")).unwrap_or("1").to_owned())
+            let weight = parts.find_map(|part| part.strip_prefix("q=")).unwrap_or("1");
+            is_it.then(|| weight.trim_end_matches(['0', '.']).to_owned())
         })
     };
-    let html = weight("text/html").filter(|weight| !weight.trim_matches(['0', '.']).is_empty());
+    let html = weight("text/html").filter(|weight| !weight.is_empty());
     html.is_some_and(|html| weight("text/plain").is_none_or(|plain| html >= plain))
 }
 

@@ -168,6 +168,7 @@ fn browsers_get_a_page_whose_files_are_of_one_version() {
         ("text/plain;q=0.5, text/html;q=0.9", true),
         ("text/plain, text/html;q=0.9", false),
         ("text/html;q=0", false),
+        ("text/html, text/plain;q=1.0", true),
         ("text/html;q=0.0, */*", false),
         ("*/*", false),
         ("", false),

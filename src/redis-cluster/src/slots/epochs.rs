@@ -68,14 +68,15 @@ fn outranked_shards<'a>(input: &ClusterInput<'a>) -> impl Iterator<Item = ShardN
 /// meanwhile.
 pub(crate) fn raise_epoch(input: &ClusterInput<'_>) -> ClusterDecision {
     let (picture, contested) = (input.snapshot, &input.cluster.work.contested_epochs);
+    // Check this first: finding the outranked shards is expensive while the nodes disagree.
+    let is_migrating = picture.reachable_nodes().any(|(_, report)| report.is_migrating);
+    if is_migrating || input.instability().is_some() {
+        return ClusterDecision::Idle;
+    }
     let shards = contested.keys().copied().chain(outranked_shards(input));
     let mut primaries = shards.filter_map(|shard| primary_report(input, shard));
     let Some((address, report)) = primaries.find(|(_, report)| report.view.own.epoch < input.epoch()) else {
         return ClusterDecision::Idle;
     };
-    let is_migrating = picture.reachable_nodes().any(|(_, report)| report.is_migrating);
-    match is_migrating || input.instability().is_some() {
-        true => ClusterDecision::Idle,
-        false => ClusterDecision::order(vec![ClusterOrder::new(address, report, OrderKind::BumpEpoch)]),
-    }
+    ClusterDecision::order(vec![ClusterOrder::new(address, report, OrderKind::BumpEpoch)])
 }

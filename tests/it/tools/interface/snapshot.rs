@@ -9,7 +9,7 @@ use cfgserver_test_support::{cfgserver, shown};
 use super::ACCEPTED;
 use super::facts::Facts;
 
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/interface/snapshots");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/tools/interface/snapshots");
 
 pub(super) struct Snapshots {
     /// The facts of each release up to the version of the program under test.
