@@ -82,6 +82,20 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             it, and cannot place the stream that the candidate began. No write is lost, and status names the command",
     },
     ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_943_380_972_000_000_869,
+        invariant: "confirmed writes survive: A0 has the confirmed",
+        cause: "The new primary restarts empty at the address of the only other member, which is down. It is accepted without a wait, and \
+            that member is attached to it when it returns. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_943_380_972_000_009_257,
+        invariant: "80 s after the last fault: shard-1: A0 does not follow A2",
+        cause: "The new primary restarts empty while the other replica still follows the restarted old one. Neither can show what it \
+            confirmed, so the group waits for an operator, and no instance has the stream by which status would name one to promote",
+    },
+    ExpectedFailure {
         simulator: &full::SIMULATOR,
         seed: 4_293_258_631_000_000_123,
         invariant: "the last copy is not overwritten",

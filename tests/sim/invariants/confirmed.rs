@@ -4,7 +4,7 @@
 //! and goes on: that is the race of a restart, which no failover has caused.
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::NodeId;
+use cfgserver_model::{NodeId, RunId};
 use cfgserver_state::Command;
 
 use super::exemptions::Exemption;
@@ -20,6 +20,8 @@ pub(super) struct Confirmed {
     writes: Vec<(Position, u64)>,
     /// The writes that a restarted primary lacked when it went on, with a write or a replica. Whichever history wins, confirmed writes are lost.
     contested: Vec<Position>,
+    /// The leader and the primary's process, and whether that had no keys when the leader first read it.
+    first_read: Option<((NodeId, RunId), bool)>,
 }
 
 impl Confirmed {
@@ -90,8 +92,9 @@ impl Confirmed {
         // Redis 6 does not show what it loaded. Only a leader that saw it without keys knows, and then it may have loaded an emptied data
         // set, which is newer than the file of a restarted replica.
         let uptime_ms = scene.now() - emptied.started_at;
-        let is_ambiguous =
-            emptied.version < "7" && (attached.starts > 1 && !attached.was_in_sync || scene.settled_ms() < uptime_ms);
+        let is_ambiguous = emptied.version < "7"
+            && (attached.starts > 1 && !attached.was_in_sync
+                || self.first_read != Some(((node, emptied.run_id()), true)));
         // Redis reports its uptime in whole seconds.
         let was_given_up = group
             .config
@@ -118,7 +121,15 @@ impl Invariant for Confirmed {
             self.writes.clear();
             self.contested.clear();
         }
-        let wanted = the_group(&scene.state()).config.confirming_replicas;
+        let group = the_group(&scene.state());
+        let wanted = group.config.confirming_replicas;
+        if let Some(leader) = super::leader(scene)
+            && let Some((_, info)) = scene.received(leader, group.id, group.primary).info
+            && let reader = (leader, info.run_id.clone())
+            && self.first_read.as_ref().is_none_or(|(known, _)| *known != reader)
+        {
+            self.first_read = Some((reader, info.keys == 0));
+        }
         if let Some(primary) = self
             .succession
             .primary()
@@ -161,7 +172,7 @@ impl Invariant for Confirmed {
                 order: Order::ReplicaOf { primary, .. },
                 repeated: false,
                 ..
-            } if wanted > 0 && *primary == the_group(&scene.state()).primary => match fleet.at(*address) {
+            } if wanted > 0 && *primary == group.primary => match fleet.at(*address) {
                 Some(replica) if fleet.servers[replica].follows != Some(*primary) => {
                     self.forbid_erasing(scene, *node, replica)
                 }

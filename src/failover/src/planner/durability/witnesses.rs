@@ -257,7 +257,10 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
         match witness(builder, record, address) {
             None => absent.push(address),
             Some(Witness { progress: None, .. }) => undated.push(address),
-            Some(Witness { progress, .. }) if progress > Some(own) && !defects::is_on(Mutation::LaggingCandidate) => {
+            Some(Witness { progress, .. })
+                if (progress > Some(own) || has_more_of_its_stream(builder, address, candidate))
+                    && !defects::is_on(Mutation::LaggingCandidate) =>
+            {
                 ahead.push((progress, address))
             }
             Some(_) if has_more_unseen(address) => undated.push(address),
@@ -287,6 +290,14 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
             .next()
             .map_or(Unconfirmed::Unidentified, |address| Unconfirmed::Restarted(*address))
     })
+}
+
+/// Whether an instance has more of the candidate's stream. That also covers the stream of a restarted primary, which confirms writes
+/// before its process is on record.
+fn has_more_of_its_stream(builder: &PlanBuilder<'_>, address: Address, candidate: Address) -> bool {
+    let position = |address| answer(builder, address).filter(|info| !is_flushed(info))?.position();
+    let both = position(address).zip(position(candidate));
+    both.is_some_and(|(its, own)| its.replid == own.replid && its.offset > own.offset)
 }
 
 /// Returns the position of a replica with data from a process of the primary that no node saw, and that has ended.
