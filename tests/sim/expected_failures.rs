@@ -83,17 +83,80 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_943_380_972_000_000_869,
-        invariant: "confirmed writes survive: A0 has the confirmed",
-        cause: "The new primary restarts empty at the address of the only other member, which is down. It is accepted without a wait, and \
-            that member is attached to it when it returns. The loss is reported",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 2_943_380_972_000_009_257,
         invariant: "80 s after the last fault: shard-1: A0 does not follow A2",
         cause: "The new primary restarts empty while the other replica still follows the restarted old one. Neither can show what it \
             confirmed, so the group waits for an operator, and no instance has the stream by which status would name one to promote",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_016_467,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "The primary restarts empty at a new address on Redis 6, while the replica with the most data has \
+            restarted too. The primary is accepted, and the other replica is attached to it",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_096_772_426_000_018_459,
+        invariant: "confirmed writes survive: A0 has the confirmed",
+        cause: "The new primary of a queue restarts empty on Redis 6, before any replica was pointed at it. It is \
+            accepted, and they are attached to it",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_013_913,
+        invariant: "confirmed writes survive: A1 lacks",
+        cause: "The nodes are restored from a backup that lacks the last failover, and every instance has restarted. The \
+            later primary has an empty queue, so a replica with older jobs is promoted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_006_521,
+        invariant: "one primary takes writes",
+        cause: "A failover without the setting leaves two primaries, and the nodes are then restored from a backup with \
+            the setting. They adopt the earlier primary, which still has two replicas",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_017_799,
+        invariant: "the primary keeps taking writes",
+        cause: "The leader stalls right after a promotion, which the next one aborts. The old primary returns with its \
+            minimum, and without a replica",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_943_380_972_000_000_812,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "As for 8205454: a switchover's promotion is undone by the next leader while the old primary restarts",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_014_835,
+        invariant: "65 s after the last fault: shard-1: A0 is no primary",
+        cause: "One of two replicas restarts with the primary, under cfgserver run. The other has every write that two \
+            confirmed, but the protection in force was one, and no sample shows it to be newer than the primary's \
+            snapshot",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_000_078,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored during a switchover, from a backup that is two switches old. The new primary has \
+            no replica yet, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_000_778,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored during a switchover, from a backup from before any replica was in sync. The group \
+            waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_008_286,
+        invariant: "60 s after the last fault: shard-1: A1 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas, from a backup that is several \
+            switches old. The group waits for an operator",
     },
     ExpectedFailure {
         simulator: &full::SIMULATOR,

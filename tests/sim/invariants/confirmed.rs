@@ -4,7 +4,7 @@
 //! and goes on: that is the race of a restart, which no failover has caused.
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{NodeId, RunId};
+use cfgserver_model::{AutoFailover, NodeId, RunId};
 use cfgserver_state::Command;
 
 use super::exemptions::Exemption;
@@ -12,6 +12,9 @@ use super::one_writer::{Succession, the_group};
 use super::{Invariant, Scene};
 use crate::fact::Fact;
 use crate::redis::{Index, Position};
+
+/// The longest time limit with which the simulated operators turn automatic failover off.
+const OFF_MS: u64 = 20_000;
 
 #[derive(Default)]
 pub(super) struct Confirmed {
@@ -22,6 +25,8 @@ pub(super) struct Confirmed {
     contested: Vec<Position>,
     /// The leader and the primary's process, and whether that had no keys when the leader first read it.
     first_read: Option<((NodeId, RunId), bool)>,
+    /// Until when automatic failover may have been off. Whatever the primary has then is taken for the operator's choice.
+    off_until: u64,
 }
 
 impl Confirmed {
@@ -100,6 +105,10 @@ impl Confirmed {
             .config
             .accept_loss_after_ms
             .is_some_and(|ms| uptime_ms + 1_000 >= ms);
+        let was_turned_off = self.off_until > emptied.started_at;
+        if Exemption::OperatorsCase.applies(scene, was_turned_off) {
+            return Ok(());
+        }
         if Exemption::Race.applies(scene, is_unseen || is_ambiguous) || was_given_up && attached.starts > 1 {
             return Ok(());
         }
@@ -123,6 +132,16 @@ impl Invariant for Confirmed {
         }
         let group = the_group(&scene.state());
         let wanted = group.config.confirming_replicas;
+        if let Fact::Committed { before, after, .. } = fact
+            && before.groups().next().is_some()
+            && the_group(before).config.automatic != the_group(after).config.automatic
+        {
+            self.off_until = match the_group(after).config.automatic {
+                AutoFailover::On => scene.now(),
+                AutoFailover::OffUntil(_) => scene.now() + OFF_MS,
+                AutoFailover::Off => u64::MAX,
+            };
+        }
         if let Some(leader) = super::leader(scene)
             && let Some((_, info)) = scene.received(leader, group.id, group.primary).info
             && let reader = (leader, info.run_id.clone())
