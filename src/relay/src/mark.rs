@@ -51,7 +51,7 @@ pub struct RelayMark {
     /// Offset in the other side's stream up to which its writes are applied.
     pub applied: u64,
     /// Offset in the other side's stream up to which conflicts have been detected and their keys
-    /// listed in [`UNSETTLED_SET_KEY`].
+    /// listed in `UNSETTLED_SET_KEY`.
     pub conflicts_checked: u64,
     /// Offset in this side's stream up to which the other side is known to have its writes.
     pub confirmed: u64,

@@ -1,4 +1,4 @@
-//! Grades a member's data by its [age](super::age), and holds the limits beyond which only an operator promotes it.
+//! Grades a member's data by its [age], and holds the limits beyond which only an operator promotes it.
 
 use cfgserver_model::{DurationMs, Group, GroupConfig, InstanceInfo, Lineage, Role, StaleReason};
 use cfgserver_state::STALE_DATA_LEVEL;

@@ -87,7 +87,7 @@ pub(crate) fn doubted_by(builder: &PlanBuilder<'_>) -> Option<Address> {
     members(builder).find(may_have_gone_on).map(|(address, _)| address)
 }
 
-/// Like [`doubted_by`], for `status`.
+/// Like `doubted_by`, for `status`.
 pub fn member_that_may_have_gone_on(input: &PlannerInput<'_>, now: Instant) -> Option<Address> {
     doubted_by(&PlanBuilder::new(input, &PlannerState::new(now), now))
 }
