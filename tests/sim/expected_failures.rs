@@ -35,13 +35,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
-        seed: 2_719_918_933_000_001_212,
-        invariant: "a primary that restarted with its data stays",
-        cause: "All keys are deleted during a partition, and the primary restarts from its empty snapshot. A new leader takes that for lost \
-            data, and promotes a replica that missed the deletion, although another one has it",
-    },
-    ExpectedFailure {
-        simulator: &groups::SIMULATOR,
         seed: 2_719_918_933_000_007_925,
         invariant: "the best replica is chosen",
         cause: "The primary dies twice, and no node has seen its last replication id. With commits of over a second, only one replica is on \
@@ -78,8 +71,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         simulator: &confirmed_writes::SIMULATOR,
         seed: 8_205_454,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
-        cause: "The leader and the old primary die right after a switchover's promotion, before it is recorded. The next leader undoes \
-            it, and cannot place the stream that the candidate began. No write is lost, and status names the command",
+        cause: "The leader and the old primary die during a switchover, before any replica vouches for the last one. The primary \
+            returns as a replica whose files show no position. No write is lost, and status names the command",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -97,27 +90,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_096_772_426_000_018_459,
-        invariant: "confirmed writes survive: A0 has the confirmed",
-        cause: "The new primary of a queue restarts empty on Redis 6, before any replica was pointed at it. It is \
-            accepted, and they are attached to it",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_013_913,
-        invariant: "confirmed writes survive: A1 lacks",
-        cause: "The nodes are restored from a backup that lacks the last failover, and every instance has restarted. The \
-            later primary has an empty queue, so a replica with older jobs is promoted",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_006_521,
-        invariant: "one primary takes writes",
-        cause: "A failover without the setting leaves two primaries, and the nodes are then restored from a backup with \
-            the setting. They adopt the earlier primary, which still has two replicas",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_017_799,
         invariant: "the primary keeps taking writes",
         cause: "The leader stalls right after a promotion, which the next one aborts. The old primary returns with its \
@@ -127,7 +99,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_943_380_972_000_000_812,
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
-        cause: "As for 8205454: a switchover's promotion is undone by the next leader while the old primary restarts",
+        cause: "A leader that is cut off undoes a switchover's promotion while the old primary restarts. No write is lost",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,

@@ -12,6 +12,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     regression_seeds: &[
+        2_719_918_933_000_001_212,
         2_626_847_483_000_001_676,
         491_643_971_000_005_428,
         491_643_971_000_018_804,

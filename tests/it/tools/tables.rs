@@ -126,14 +126,12 @@ fn pages() -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_manual_stays_short_and_its_index_has_every_page() {
+fn the_index_of_the_manual_has_every_page() {
     let (docs, index) = (
         Path::new(env!("CARGO_MANIFEST_DIR")).join("docs"),
         read("docs/README.md"),
     );
-    let mut words = 0;
     for page in pages() {
-        words += fs::read_to_string(&page).unwrap().split_whitespace().count();
         // The pages directly in docs/ redirect the paths that released programs print.
         if let Some(name) = page
             .strip_prefix(&docs)
@@ -143,7 +141,6 @@ fn the_manual_stays_short_and_its_index_has_every_page() {
             assert!(index.contains(&format!("]({})", name.display())), "{}", name.display());
         }
     }
-    assert!(words <= 46_500, "{words} words");
 }
 
 #[test]

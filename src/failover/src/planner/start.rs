@@ -298,7 +298,7 @@ fn instead_of_empty_primary(builder: &PlanBuilder<'_>, report: &StartReport) -> 
         .accept_loss_after_ms
         .is_some_and(|ms| report.waited_ms >= ms);
     let (address, _) =
-        replicas(builder).find(|(address, member)| waiting::has_keys_on_disk(builder, **address, member))?;
+        replicas(builder).find(|(address, member)| waiting::may_return_with_keys(builder, **address, member))?;
     (!is_overdue).then(|| {
         wait(format!("this primary has no data: waiting for the replicas, which may have it, such as {address} (accept-loss-after-milliseconds)"))
     })

@@ -67,8 +67,8 @@ pub(crate) fn are_deleted_later(builder: &PlanBuilder<'_>, replica: &InstanceInf
         // Redis before 4.0 has no replication ids.
         None => other.primary == replica.primary,
     };
-    builder.input.sightings.values().any(|seen| {
-        let latest = seen.last_info.as_deref();
+    builder.input.sightings.iter().any(|(address, seen)| {
+        let latest = builder.info(*address).map(|(info, _)| info);
         let latest = latest.filter(|info| !info.loading && has_same_stream(info));
         let ids = replica.lineage.iter().map(|lineage| &lineage.replid);
         let mut counts = ids.flat_map(|replid| seen.offset_history.key_counts(replid));

@@ -22,7 +22,7 @@ pub(crate) fn awaited(
     let has_more = |(address, member): &(&Address, &Member)| {
         // If the candidate is empty, also wait for a replica that left earlier: old keys on its disk beat none.
         may_return_with_more(builder, **address, member)
-            || grade == DataGrade::Empty && has_keys_on_disk(builder, **address, member)
+            || grade == DataGrade::Empty && may_return_with_keys(builder, **address, member)
             || grade == DataGrade::Behind && is_complete_replica(builder, **address, member)
     };
     let mut awaited = Vec::from_iter(others(builder, replica).filter(has_more).map(|(address, _)| *address));
@@ -80,10 +80,12 @@ fn others<'a>(
     members.filter(move |(address, member)| **address != own && member.quarantine.is_none())
 }
 
-/// Whether a member that does not answer has the group's keys on its disk.
-pub(crate) fn has_keys_on_disk(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
+/// Whether a member that does not answer has the group's keys on its disk. With `confirming-replicas`, so may any member that is not
+/// known to be gone: it may only be cut off, and a queue that was empty when last seen may have filled since.
+pub(crate) fn may_return_with_keys(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
     let answers = builder.accepts_commands(address) && builder.is_connected(address);
-    member.synced && member.non_empty && !answers && !is_ephemeral(builder, address)
+    let may_have_confirmed = builder.group.manages_minimum() && !is_gone_with_its_data(builder, address);
+    member.synced && !answers && (may_have_confirmed || member.non_empty && !is_ephemeral(builder, address))
 }
 
 /// Whether a replica answers and lacks no known write, although it may not be promoted.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cfgserver_model::{Address, Durability, InstanceInfo, Instant, Member, Role, StaleReason};
 
-use super::witnesses::{answer, is_earlier_stream};
+use super::witnesses::{answer, is_recorded_stream};
 use crate::planner::data::freshness::has_replicated;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::{PlannerInput, PlannerState};
@@ -25,7 +25,7 @@ fn members<'a>(builder: &PlanBuilder<'a>) -> impl Iterator<Item = (Address, &'a 
 /// Returns the master that no failover can have replaced, by the strongest proof that holds for any master.
 pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
     let (group, record) = (builder.group, unproven(builder)?);
-    let masters = Vec::from_iter(members(builder).filter_map(|(address, member)| {
+    let mut masters = Vec::from_iter(members(builder).filter_map(|(address, member)| {
         let info = answer(builder, address).filter(|info| info.role == Role::Primary)?;
         Some((address, member, info))
     }));
@@ -36,6 +36,10 @@ pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
             .any(|line| group.members.contains_key(&line.address));
         if is_followed { info.acking_replicas.all } else { 0 }
     };
+    // The setting may have been off since the backup, and a failover without it fences nothing.
+    let followed = masters.iter().filter(|(_, _, info)| replicas(info) > 0);
+    let replaced = Vec::from_iter(followed.filter_map(|(_, _, info)| Some(info.fork_position()?.replid)));
+    masters.retain(|(_, _, info)| stream(info).is_none_or(|own| !replaced.contains(own)));
     // A master with all its confirming replicas was not replaced: a failover leaves the old primary with too few.
     let is_complete = |(_, _, info): &Master<'_>| replicas(info) >= group.config.confirming_replicas;
     let was_never_fenced = |(address, member, info): &Master<'_>| {
@@ -95,8 +99,13 @@ pub fn member_that_may_have_gone_on(input: &PlannerInput<'_>, now: Instant) -> O
 /// Whether a member shows no confirmed write, and accepts no write, that the backup does not account for.
 fn is_as_recorded(builder: &PlanBuilder<'_>, record: &Durability, member: &Member, info: &InstanceInfo) -> bool {
     if info.role == Role::Primary {
-        // A restarted master need only be fenced: its replicas show the writes that it had confirmed.
-        return has_recorded_stream(builder, record, info) || member.was_restarted(info) && is_fenced(info);
+        // A restarted master need only be fenced: its replicas show the writes that it had confirmed. But they may have restarted with
+        // older files, so its own file must not be from a stream that the backup does not know.
+        let has_known_origin = info
+            .fork_position()
+            .is_none_or(|fork| is_recorded_stream(builder, record, &fork.replid));
+        return has_recorded_stream(builder, record, info)
+            || member.was_restarted(info) && is_fenced(info) && has_known_origin;
     }
     let is_disconnected = info.has_stepped_down() || info.is_detached();
     let follows_member = info
@@ -153,6 +162,5 @@ fn has_same_stream(one: &InstanceInfo, other: &InstanceInfo) -> bool {
 
 /// Whether an instance is in the recorded primary's stream, or in an earlier one.
 fn has_recorded_stream(builder: &PlanBuilder<'_>, record: &Durability, info: &InstanceInfo) -> bool {
-    stream(info)
-        .is_none_or(|replid| record.stream.as_ref() == Some(replid) || is_earlier_stream(builder, record, replid))
+    stream(info).is_none_or(|replid| is_recorded_stream(builder, record, replid))
 }

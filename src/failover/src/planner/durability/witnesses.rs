@@ -171,8 +171,9 @@ fn earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<s
     place.or(is_last.then_some(histories.len()))
 }
 
-pub(super) fn is_earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<str>) -> bool {
-    earlier_stream(builder, record, replid).is_some()
+/// Whether a stream is the recorded primary's, or an earlier one.
+pub(super) fn is_recorded_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<str>) -> bool {
+    record.stream.as_ref() == Some(replid) || earlier_stream(builder, record, replid).is_some()
 }
 
 /// Returns the instances whose acknowledgements may count for the primary: the confirmers, and any other replica that answers.
@@ -305,8 +306,7 @@ fn unseen_position(builder: &PlanBuilder<'_>, record: &Durability, address: Addr
     let info = answer(builder, address).filter(|info| has_replicated(info) && info.keys > 0)?;
     let primary = answer(builder, builder.group.primary).and_then(|primary| primary.position());
     info.position().filter(|at| {
-        let is_seen = record.stream.as_ref() == Some(&at.replid) || is_earlier_stream(builder, record, &at.replid);
-        !is_seen && primary.is_none_or(|primary| primary.replid != at.replid)
+        !is_recorded_stream(builder, record, &at.replid) && primary.is_none_or(|primary| primary.replid != at.replid)
     })
 }
 

@@ -329,7 +329,8 @@ fn has_more(
         || returned.is_emptied || has_none_confirmed || builder.now <= returned.replaceable_until && !is_stale();
     let end = match returned.began_with {
         InitialData::AtMost(loaded) => {
-            return replica.keys > loaded && is_replaceable() && kept_its_data(builder, rival);
+            let has_more_keys = replica.keys > loaded && !missing_keys::are_deleted_later(builder, replica);
+            return has_more_keys && is_replaceable() && kept_its_data(builder, rival);
         }
         InitialData::Blank => {
             // With `confirming-replicas` the leader itself disconnects the replicas, which soon marks their data as old.
