@@ -49,5 +49,5 @@ pub use slots::{
     eventual_owner, eviction_blocker, format_blocker, free_memory, memory_blocker, needs_sizes, next_slot_step,
     plan_bootstrap, plan_slots, primary_for, record_batch_failure, roll_back_batch, unsettled_slots,
 };
-pub use snapshot::{build_snapshot, known_nodes};
+pub use snapshot::{NODE_QUERY_TIMEOUT_MS, build_snapshot, known_nodes};
 pub use spares::{UNREAD_USERS, choose_spare, settings_warning, spare_blocker};

@@ -13,6 +13,9 @@ use cfgserver_model::{
 
 use super::{ClusterSightings, NodePollError};
 
+/// Timeout for one node's replies. An unreachable node delays the whole snapshot.
+pub const NODE_QUERY_TIMEOUT_MS: cfgserver_model::DurationMs = 800;
+
 /// Redis's default, for nodes that do not show their settings.
 const NODE_TIMEOUT_MS: DurationMs = 15_000;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
+use cfgserver_client::login::error_text;
 use cfgserver_io::lock;
 use cfgserver_model::resp::Reply;
 use cfgserver_redis::{Link, request};
@@ -19,13 +20,13 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Polls one node at a time, moving to the next on failure, until the task is dropped.
 pub(super) async fn poll_nodes(keeper: Arc<Keeper>) {
     let nodes = &keeper.config.nodes;
-    let mut faults = 0;
+    let (mut faults, mut is_denied) = (0, false);
     for place in nodes.addresses.iter().cycle() {
         let why = match nodes.login.dial(place, REPLY_TIMEOUT).await {
             Ok(mut link) => {
                 let mut digest = String::new();
                 loop {
-                    match ask(&keeper, &mut link, &mut digest).await {
+                    match ask(&keeper, &mut link, &mut digest, &mut is_denied).await {
                         Ok(()) if faults > 0 => {
                             info!(target: "cfgserver::keeper", node = %place, "a node is reachable again");
                             faults = 0;
@@ -47,7 +48,7 @@ pub(super) async fn poll_nodes(keeper: Arc<Keeper>) {
     }
 }
 
-async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyhow::Result<()> {
+async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String, is_denied: &mut bool) -> anyhow::Result<()> {
     let address = keeper.config.address.to_string();
     let mut requests = vec![request(["CFG", "KEEPER", "GROUPS", &address, "SINCE", digest])];
     if let Some(report) = keeper.report() {
@@ -71,6 +72,12 @@ async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyh
         _ => bail!("unexpected reply"),
     }
     *lock(&keeper.joined.last_node_reply) = keeper.clock.now();
-    // Ignore the reply to the report: without a leader the nodes cannot act on it, and that is temporary.
+    // Other refusals are temporary, as while the nodes have no leader.
+    let refusal = replies.get(1).and_then(error_text);
+    let denial = refusal.and_then(|text| login.explain_auth_error(text, "--node-password-file"));
+    if let Some(why) = denial.as_ref().filter(|_| !*is_denied) {
+        warn!(target: "cfgserver::keeper", why, "the nodes refuse this keeper's reports");
+    }
+    *is_denied = denial.is_some();
     Ok(())
 }

@@ -28,7 +28,7 @@ const RESERVE_BYTES: u64 = 256 << 10;
 const ATOMIC_ADVICE: &str = "If the nodes replicate as a dedicated user (masteruser), that user needs permission to write all keys. \
                              Or migrate key by key: reshard --key-by-key, or migrate-key-by-key in the fleet file";
 /// Time between two snapshots while a node is silent.
-const SLOW_POLL_MS: DurationMs = 1_000;
+const SLOW_POLL_MS: DurationMs = crate::NODE_QUERY_TIMEOUT_MS + 200;
 /// How long slots that another program opened are left to it.
 const OPEN_MS: DurationMs = 2_000;
 

@@ -15,13 +15,12 @@ use cfgserver_model::{
     Address, AtomicMigrationProtocol, ClusterNodeReport, DurationMs, GroupConfig, HostName, HostPort,
     InstanceConnectInfo, Instant, RedisCluster, RedisClusterSnapshot, Role,
 };
-use cfgserver_redis_cluster::{ClusterSightings, NodePollError, build_snapshot};
+use cfgserver_redis_cluster::{ClusterSightings, NODE_QUERY_TIMEOUT_MS, NodePollError, build_snapshot};
 
 use crate::conversations::visits::read_info;
 use crate::conversations::{LeaderContext, QueryConnection, Request, access, all};
 
-/// Timeout for one node's replies. An unreachable node delays the whole snapshot.
-const NODE_QUERY_TIMEOUT: Duration = Duration::from_millis(800);
+const NODE_QUERY_TIMEOUT: Duration = Duration::from_millis(NODE_QUERY_TIMEOUT_MS);
 const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of discovery rounds per poll. Each round queries the addresses that the previous
 /// one revealed.
