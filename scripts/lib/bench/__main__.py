@@ -8,7 +8,7 @@ import signal
 import sys
 import time
 
-sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "compare"))
+sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 import at_rest
 import fanout
@@ -25,8 +25,9 @@ import raft
 import regions
 import storm
 import table
-from resp import Closed
-from scene import Baseline, Cfgserver, Sentinel, say
+from scene import Baseline, Cfgserver, Sentinel
+from servers.processes import say
+from servers.resp import Closed
 
 SECTIONS = {"lookups": lookups.measure, "lists": lookups.lists, "fanout": fanout.measure, "limits": limits.measure,
             "pools": pools.measure, "fleet-file": fleet_file.measure, "monitoring": monitoring.measure,

@@ -4,8 +4,8 @@ import os
 import subprocess
 import time
 
-from processes import Workspace
 from scene import Cfgserver, Fleet, name_of
+from servers.processes import Workspace
 
 GROUPS = 1_000
 
@@ -14,8 +14,7 @@ def measure(planes, given, results):
     if Cfgserver not in planes:
         return
     found, groups = results[Cfgserver.name], given.scaled(GROUPS)
-    workspace = Workspace()
-    try:
+    with Workspace() as workspace:
         fleet = Fleet(workspace, Cfgserver.binary, Cfgserver.name, groups)
         plane = Cfgserver(workspace)
         plane.fleet, plane.start_limit_s = fleet, given.start_limit_s
@@ -31,8 +30,6 @@ def measure(planes, given, results):
             text.write("[defaults]\ndown-after-milliseconds = 4000\n")
         found[f"another default for {groups} groups: plan s"] = timed(["plan", file, "--node", node], 2)
         found[f"another default for {groups} groups: apply s"] = timed(["apply", file, "--node", node, "--yes"], 0)
-    finally:
-        workspace.close(keep_folder=False)
 
 
 def write(file, fleet):

@@ -8,9 +8,9 @@ import subprocess
 import time
 
 import quiet_keeper
-from processes import Redis, Workspace, wait_until
-from resp import Connection, call, section, try_call
-from scene import Cfgserver
+from scene import KEEP_FOLDER, Cfgserver
+from servers.processes import LOCALHOST, Redis, Workspace, wait_until
+from servers.resp import Connection, call, section
 
 # Addresses of the loopback network stand for hosts in two regions.
 HERE, THERE = "127.0.1.7", "127.0.1.8"
@@ -66,7 +66,7 @@ class Pair:
         back, written = time.monotonic(), self.offset(self.primary)
 
         def is_there():
-            info = section(try_call(self.replica.port, "INFO", "replication"))
+            info = self.replica.info("replication")
             return info.get("master_link_status") == "up" and int(info.get("slave_repl_offset", 0)) >= written
 
         wait_until("the replica has what it missed", 600, is_there)
@@ -81,24 +81,16 @@ class Kept:
     """A node and a keeper for a pair."""
 
     def __init__(self, workspace, pair):
-        self.workspace, self.node, self.port = workspace, workspace.port(), workspace.port()
-        data = os.path.join(workspace.folder, "node")
-        workspace.start("node", [Cfgserver.binary, "serve", "--listen", f"127.0.0.1:{self.node}", "--data-dir", data])
-        wait_until("the node replies", 20, lambda: try_call(self.node, "PING") == "PONG")
-        file = os.path.join(workspace.folder, "fleet.toml")
-        with open(file, "w", encoding="utf-8") as text:
-            text.write(f'[zones]\na = "{HERE}/32"\nb = "{THERE}/32"\n[regions]\nbj = ["a"]\nnj = ["b"]\n[groups.one]\n'
-                       f'instances = ["{HERE}:{pair.primary.port}", "{THERE}:{pair.replica.port}"]\n')
-        words = [Cfgserver.binary, "apply", file, "--yes", "--node", f"127.0.0.1:{self.node}"]
-        wait_until("the fleet file is applied", 30,
-                   lambda: subprocess.run(words, check=False, capture_output=True).returncode == 0)
+        self.plane, self.port = Cfgserver(workspace, [LOCALHOST]), workspace.port()
+        self.plane.start()
+        self.plane.apply(f'[zones]\na = "{HERE}/32"\nb = "{THERE}/32"\n[regions]\nbj = ["a"]\nnj = ["b"]\n[groups.one]\n'
+                         f'instances = ["{HERE}:{pair.primary.port}", "{THERE}:{pair.replica.port}"]\n', 30)
         self.folder = os.path.join(workspace.folder, "keeper")
         self.start()
         wait_until("the replica follows the keeper", 30, lambda: pair.replica.follows(self.port))
 
     def start(self):
-        self.process = self.workspace.start("keeper", [
-            Cfgserver.binary, "keeper", "--listen", f"{HERE}:{self.port}", "--dir", self.folder, "--node", f"127.0.0.1:{self.node}"])
+        self.process = self.plane.start_keeper(f"{HERE}:{self.port}")
 
     def lose(self, pair, number):
         """Ends the keeper, its disk gone, and starts an empty one. Returns the time until the replica has fresh data."""
@@ -115,8 +107,7 @@ class Kept:
 def measure(planes, given, results):
     if Cfgserver not in planes:
         return
-    workspace = Workspace()
-    try:
+    with Workspace(KEEP_FOLDER) as workspace:
         pairs = {"direct": Pair(workspace), "keeper": Pair(workspace)}
         kept = Kept(workspace, pairs["keeper"])
         found = {name: {} for name in pairs}
@@ -138,7 +129,5 @@ def measure(planes, given, results):
             away = {name: pool.submit(pair.away, given.scaled(AWAY_S)) for name, pair in pairs.items()}
         for name, ended in away.items():
             found[name]["copies after being away"], found[name]["caught up after s"] = ended.result()
-    finally:
-        workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_BENCH_KEEP")))
     groups = given.scaled(quiet_keeper.GROUPS)
     results[Cfgserver.name][f"{groups} quiet groups"] = quiet_keeper.measure(groups, given.scaled(quiet_keeper.SECONDS))

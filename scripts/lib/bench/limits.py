@@ -1,9 +1,7 @@
 """Measures the memory that a connection and a subscriber need."""
 
-import socket
-
-from resp import encode
 from scene import Cost, side_by_side
+from servers.resp import Connection
 
 CONNECTIONS = 2_000
 
@@ -23,8 +21,6 @@ def measure(planes, given, results):
 
 def connected(port, words):
     """Opens a connection, and waits for the reply to one request."""
-    one = socket.create_connection(("127.0.0.1", port), 30)
-    one.sendall(encode(words))
-    if not one.recv(4096):
-        raise RuntimeError("a connection was closed")
-    return one
+    connection = Connection(port, 30)
+    connection.call(*words)
+    return connection

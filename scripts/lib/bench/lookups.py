@@ -4,8 +4,8 @@ import csv
 import io
 import subprocess
 
-from resp import call, encode_reply
 from scene import Cost, name_of, side_by_side, start_limit
+from servers.resp import call, encode_reply
 
 SHAPES = [(1, 1), (50, 1), (1000, 1), (1, 16), (50, 16), (1000, 16)]
 GROUPS_OF_LISTS = 1_000

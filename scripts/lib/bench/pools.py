@@ -5,9 +5,9 @@ import os
 import subprocess
 import time
 
-from processes import wait_until
-from resp import Connection, ReplyError, try_call
 from scene import Cfgserver, Cost, Scene, name_of
+from servers.processes import wait_until
+from servers.resp import Connection, ReplyError, try_call
 
 SERVERS, AGENTS, CHANGES, DOCUMENTS = 512, 1_000, 20, 1_000
 POOLS, GROUPS = 1_000, 10_000

@@ -1,6 +1,5 @@
 """Measures what the clients of stock twemproxy notice when primaries change, with an agent that writes names. Three pools share the proxy."""
 
-import contextlib
 import datetime
 import os
 import select
@@ -9,9 +8,9 @@ import signal
 import subprocess
 import time
 
-from processes import Workspace, wait_until
-from resp import Connection, section, try_call
-from scene import Cfgserver
+from scene import KEEP_FOLDER, Cfgserver
+from servers.processes import Host, Redis, Workspace, wait_until
+from servers.resp import Connection, try_call
 
 # Two hosts in one region, and one in another one. Each has an instance of every group.
 HOSTS = ["127.0.1.1", "127.0.2.1", "127.0.3.1"]
@@ -27,25 +26,19 @@ class Group:
 
     def __init__(self, workspace, pool, server):
         self.workspace, self.pool, self.server, self.name = workspace, pool, server, f"{pool}-{server}"
-        self.port, self.processes = workspace.port(), {}
+        self.port, self.instances = workspace.port(), {}
         self.writer = self.key = None
         for host in HOSTS:
             self.start(host, HOSTS[0])
 
     def start(self, host, primary):
-        words = ["redis-server", "--port", self.port, "--bind", host, "--replica-announce-ip", host, "--save", "",
-                 "--dbfilename", f"{self.name}-{host}.rdb", "--repl-diskless-sync-delay", 0]
-        words += ["--replicaof", primary, self.port] if host != primary else []
-        self.processes[host] = self.workspace.start(f"{self.name}-{host}", list(map(str, words)))
-
-    def info(self, host):
-        return section(try_call(self.port, "INFO", "replication", host=host))
+        self.instances[host] = Redis(self.workspace, None if host == primary else self.instances[primary], host=Host(host), port=self.port)
 
     def is_whole(self):
-        return sum(self.info(host).get("master_link_status") == "up" for host in HOSTS) == len(HOSTS) - 1
+        return sum(redis.info("replication").get("master_link_status") == "up" for redis in self.instances.values()) == len(HOSTS) - 1
 
     def primary(self):
-        return next(host for host in HOSTS if self.info(host).get("role") == "master")
+        return next(host for host in HOSTS if self.instances[host].is_primary())
 
     def connect(self, port):
         self.writer = Connection(port)
@@ -56,8 +49,8 @@ class Group:
     def promoted_at(self):
         """When an instance has become the primary last, by the logs."""
         moments = [0]
-        for process in self.processes.values():
-            with open(process.log, encoding="utf-8") as log:
+        for redis in self.instances.values():
+            with open(redis.process.log, encoding="utf-8") as log:
                 # A primary gets a new replication id when it is promoted, whoever has asked for that.
                 lines = [line.split() for line in log if ":M " in line and "Setting secondary replication ID" in line]
             moments += [datetime.datetime.strptime(" ".join(words[1:5]), "%d %b %Y %H:%M:%S.%f").timestamp() for words in lines]
@@ -70,26 +63,17 @@ class Proxied:
     def __init__(self, workspace):
         self.workspace, self.pools = workspace, {f"pool{number}": workspace.port() for number in range(POOLS)}
         self.groups = [Group(workspace, pool, f"s{number}") for pool in self.pools for number in range(SERVERS)]
-        self.nodes = [workspace.port() for _ in range(3)]
-        peers = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(self.nodes, 1))
-        for number, port in enumerate(self.nodes, 1):
-            workspace.start(f"node-{number}", [Cfgserver.binary, "serve", "--node-id", str(number), "--listen", f"127.0.0.1:{port}",
-                                               "--data-dir", f"node-{number}", "--peers", peers])
+        plane = Cfgserver(workspace)
+        plane.start()
+        self.nodes = plane.ports
         self.wait_whole()
-        fleet = self.write("fleet.toml", self.fleet())
-        wait_until("the fleet file is applied", 60, lambda: self.cli("apply", fleet, "--yes").wait() == 0)
+        plane.apply(self.fleet(), 60)
         self.cli("changes", "resume").wait()
         self.start_proxy("proxy", self.pools)
         for group in self.groups:
             group.connect(self.pools[group.pool])
-        self.notes = self.write("clients.txt", "")
+        self.notes = self.workspace.write("clients.txt", "")
         self.clients = workspace.start("clients", [DEMO_CLIENTS, ",".join(map(str, self.pools.values())), str(CLIENTS), self.notes])
-
-    def write(self, name, text):
-        path = os.path.join(self.workspace.folder, name)
-        with open(path, "w", encoding="ascii") as file:
-            file.write(text)
-        return path
 
     def fleet(self):
         text = "[zones]\n" + "".join(f'z{number} = "{host}/32"\n' for number, host in enumerate(HOSTS))
@@ -102,11 +86,12 @@ class Proxied:
 
     def start_proxy(self, name, pools, mapping=""):
         sections = (f"{pool}:\n  listen: 127.0.0.1:{port}\n  redis: true\n  timeout: {TIMEOUT_MS}\n" for pool, port in pools.items())
-        template, hosts = self.write(f"{name}.yml", "".join(sections)), self.write(f"{name}.hosts", "127.0.0.1 localhost\n")
+        template = self.workspace.write(f"{name}.yml", "".join(sections))
+        hosts = self.workspace.write(f"{name}.hosts", "127.0.0.1 localhost\n")
         run = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else []), "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"',
                hosts, "nutcracker", "-c", "{file}", "-a", "127.0.0.1", "-s", str(self.workspace.port())]
-        config = self.write(f"{name}.toml", f'nodes = {[f"127.0.0.1:{port}" for port in self.nodes]}\nstate-dir = "{name}"\n[proxy]\n'
-                            f'kind = "nutcracker"\ntemplate = "{template}"\nnames = true\nhosts = "{hosts}"\nrun = {run}\n{mapping}')
+        config = self.workspace.write(f"{name}.toml", f'nodes = {[f"127.0.0.1:{port}" for port in self.nodes]}\nstate-dir = "{name}"\n[proxy]\n'
+                                      f'kind = "nutcracker"\ntemplate = "{template}"\nnames = true\nhosts = "{hosts}"\nrun = {run}\n{mapping}')
         self.workspace.start(f"{name}-agent", [Cfgserver.binary, "agent", "--config", config], signal.SIGTERM)
         wait_until("the proxy serves", 30, lambda: all(try_call(port, "EXISTS", "k") in (0, 1) for port in pools.values()))
 
@@ -169,10 +154,9 @@ class Proxied:
     def lose(self, group, number):
         """Sends a signal to the primary, and starts it again afterwards."""
         host = group.primary()
-        found = self.watch(lambda: group.processes[host].signal(number))
-        group.processes[host].kill()
-        with contextlib.suppress(FileNotFoundError):
-            os.remove(os.path.join(self.workspace.folder, f"{group.name}-{host}.rdb"))
+        found = self.watch(lambda: group.instances[host].process.signal(number))
+        group.instances[host].process.kill()
+        group.instances[host].remove_dump()
         group.start(host, group.primary())
         return found
 
@@ -189,7 +173,7 @@ def changes(scene, rounds):
     for _ in range(rounds):
         yield "drain of 12 primaries", scene.command("drain", HOSTS[0], "--for", "1h", "--full-copies", "--reason", "measured")
         scene.cli("undrain", HOSTS[0]).wait()
-        wait_until("the primaries are back", 60, lambda: all(group.info(HOSTS[0]).get("role") == "master" for group in scene.groups))
+        wait_until("the primaries are back", 60, lambda: all(group.instances[HOSTS[0]].is_primary() for group in scene.groups))
     for region in ["nj", "bj"] * -(-rounds // 2):
         yield "switch of the region", scene.command("region", "switch", region)
     for group in scene.groups[:rounds]:
@@ -203,13 +187,11 @@ def measure(planes, given, results):
         return
     if not shutil.which("nutcracker"):
         raise RuntimeError("nutcracker is not installed")
-    workspace, found = Workspace(), results[Cfgserver.name]
-    try:
+    found = results[Cfgserver.name]
+    with Workspace(KEEP_FOLDER) as workspace:
         scene = Proxied(workspace)
         for name, figures in changes(scene, given.scaled(ROUNDS)):
             for figure, value in figures.items():
                 found.setdefault(name, {}).setdefault(figure, []).append(value)
         found["connections of clients closed"] = scene.closed()
         found["reads in drains"], found["read errors in drains"] = scene.read_through_drains(given.scaled(ROUNDS))
-    finally:
-        workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_BENCH_KEEP")))

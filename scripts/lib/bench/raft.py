@@ -5,9 +5,9 @@ import time
 from collections.abc import Iterator
 
 from lookups import rate, take
-from processes import wait_until
-from resp import Closed, call, try_call
-from scene import Cfgserver, Scene, name_of, say, side_by_side
+from scene import Cfgserver, Scene, name_of, side_by_side
+from servers.processes import say, wait_until
+from servers.resp import try_call
 
 WRITERS = [1, 16, 128]
 SETTING = ["SENTINEL", "SET", name_of(0), "failover-timeout", "1__rand_int__"]
@@ -48,29 +48,15 @@ def leader_loss(planes, given, results):
         found = results[scene.plane.name]
         for number in range(given.scaled(LOSSES)):
             leader = scene.plane.leader()
-            others = [port for node, port in enumerate(scene.plane.ports) if node != leader]
             # A new value each time, because setting the same value again commits nothing.
             value = str(200_000 + number)
             started = time.monotonic()
             scene.plane.processes[leader].kill()
-            found.setdefault("next commit ms", []).append(round((changed_at(others, value) - started) * 1000, 1))
+            committed = scene.plane.set_until_accepted(name_of(0), "failover-timeout", value, timeout_s=10)
+            found.setdefault("next commit ms", []).append(round((committed - started) * 1000, 1))
             scene.plane.start_node(leader)
             scene.plane.wait_replies(leader)
             wait_rejoined(scene, leader)
-
-
-def changed_at(ports, value):
-    """Sends a change to each node in turn until one is committed; returns when."""
-    deadline = time.monotonic() + 30
-    while time.monotonic() < deadline:
-        for port in ports:
-            try:
-                if call(port, "SENTINEL", "SET", name_of(0), "failover-timeout", value, timeout=10) == "OK":
-                    return time.monotonic()
-            except Closed:
-                pass
-        time.sleep(0.005)
-    raise TimeoutError("no change within 30 s after the loss of the leader")
 
 
 def wait_rejoined(scene, node):

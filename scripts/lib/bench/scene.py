@@ -6,19 +6,16 @@ import contextlib
 import os
 import time
 
-import planes
-from planes import NODES, QUORUM
-from processes import Cost, Redis, Workspace, wait_until
-from resp import Closed, Connection, ReplyError, call, fields, section, try_call
+from servers import planes
+from servers.planes import NODES, QUORUM
+from servers.processes import Cost, Process, Redis, Workspace, wait_until
+from servers.resp import Connection, ReplyError, call, fields, section, try_call
 
 # Groups per fleet process, so that 20,000 file descriptors are enough.
 GROUPS_PER_PROCESS = {"redis-sentinel": 1_200, "cfgserver": 2_000, "baseline": 2_000}
 # Ports of the instances. Different ones, so that both fleets can run at the same time.
 FLEET_PORTS = {"redis-sentinel": 7000, "cfgserver": 7001, "baseline": 7002}
-
-
-def say(text):
-    print(text, flush=True)
+KEEP_FOLDER = bool(os.environ.get("CFGSERVER_BENCH_KEEP"))
 
 
 def name_of(number):
@@ -83,18 +80,10 @@ class Fleet:
 class Sentinel(planes.Sentinel):
     """Sentinel with all groups in its configuration file, because a thousand SENTINEL MONITOR commands take minutes."""
 
-    def start_node(self, node):
-        folder = os.path.join(self.workspace.folder, f"sentinel-{self.ports[node]}")
-        file = os.path.join(folder, "sentinel.conf")
-        if not os.path.exists(file):
-            os.makedirs(folder, exist_ok=True)
-            with open(file, "w", encoding="ascii") as conf:
-                conf.write(f"port {self.ports[node]}\nbind 127.0.0.1\ndir {folder}\nmaxclients 19900\n")
-                for number in range(self.fleet.count):
-                    name = name_of(number)
-                    conf.write(f"sentinel monitor {name} {Fleet.address(number)} {self.fleet.port} {QUORUM}\n")
-                    conf.write(f"sentinel down-after-milliseconds {name} {self.down_after_ms}\n")
-        super().start_node(node)
+    def config(self) -> str:
+        return "maxclients 19900\n" + "".join(
+            f"sentinel monitor {name_of(number)} {Fleet.address(number)} {self.fleet.port} {QUORUM}\n"
+            f"sentinel down-after-milliseconds {name_of(number)} {self.down_after_ms}\n" for number in range(self.fleet.count))
 
     def watch_fleet(self):
         """Does nothing: the groups are in the configuration file."""
@@ -127,6 +116,16 @@ class Cfgserver(planes.Cfgserver):
                     raise RuntimeError(f"CFG MONITOR: {reply}")
         connection.close()
 
+    def apply(self, fleet: str, seconds: float) -> None:
+        """Applies the text of a fleet file, and repeats that until the nodes accept it."""
+        file = self.workspace.write("fleet.toml", fleet)
+        wait_until("the fleet file is applied", seconds, lambda: self.command("apply", file, "--yes", timeout_s=None).returncode == 0)
+
+    def start_keeper(self, address: str) -> Process:
+        """Starts a keeper, with its data in the folder `keeper` of the workspace."""
+        return self.workspace.start("keeper", [self.binary, "keeper", "--listen", address, "--node", self.address(self.ports[0]),
+                                               "--dir", os.path.join(self.workspace.folder, "keeper")])
+
 
 class Baseline(Cfgserver):
     """Another build of cfgserver, such as an earlier release."""
@@ -142,7 +141,7 @@ class Scene:
         self.plane_type, self.groups, self.down_after_ms, self.limit_s = plane_type, groups, down_after_ms, limit_s
 
     def __enter__(self):
-        self.workspace = Workspace()
+        self.workspace = Workspace(KEEP_FOLDER)
         try:
             self.fleet = Fleet(self.workspace, Cfgserver.binary, self.plane_type.name, self.groups)
             if self.real_info:
@@ -156,11 +155,11 @@ class Scene:
             self.known_s = self.wait_known(started)
             return self
         except BaseException:
-            self.workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_BENCH_KEEP")))
+            self.workspace.close()
             raise
 
     def __exit__(self, *_):
-        self.workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_BENCH_KEEP")))
+        self.workspace.close()
 
     def wait_known(self, started):
         """Waits until every node knows all replicas and nodes of all groups; returns how long that took."""
@@ -200,5 +199,4 @@ def start_limit(workspace, given, reply=None):
     return port
 
 
-__all__ = ["Baseline", "Cfgserver", "Closed", "Cost", "Fleet", "Scene", "Sentinel", "call", "name_of", "say",
-           "side_by_side", "start_limit"]
+__all__ = ["Baseline", "Cfgserver", "Cost", "Fleet", "Scene", "Sentinel", "name_of", "side_by_side", "start_limit"]

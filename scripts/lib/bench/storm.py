@@ -5,9 +5,9 @@ import select
 import statistics
 import time
 
-from processes import wait_until
-from resp import Closed, Connection, call, fields
-from scene import Scene, name_of, say
+from scene import Scene, name_of
+from servers.processes import say, wait_until
+from servers.resp import Closed, Connection, call, fields
 
 DOWN_AFTER_MS = 3_000
 LIMIT_SECONDS = 150

@@ -10,19 +10,20 @@ import sys
 import time
 from pathlib import Path
 
+sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
+
 import emptied
 import measures
 import partitions.report
 import partitions.runner
 import proxied
 import table
-from measures import say
 from partitions.layouts import LAYOUTS, SOAK_LAYOUTS
 from partitions.run import SIDES, Run, Soak
-from planes import Cfgserver, Sentinel
-from processes import Redis
 from proxies import KINDS
-from resp import Closed
+from servers.planes import Cfgserver, Sentinel
+from servers.processes import Redis, say
+from servers.resp import Closed
 from stories import report, runner
 from stories.catalog import STORIES
 

@@ -3,15 +3,14 @@
 A node must promote a replica that still has the data before all replicas have copied the empty data set."""
 
 import itertools
-import os
 import random
 import statistics
 import time
 
-from measures import say
-from planes import Cfgserver, Sentinel
-from processes import Group, Workspace, wait_until
-from resp import Closed, call, section, try_call
+from measures import KEEP_FOLDER
+from servers.planes import Cfgserver, Sentinel
+from servers.processes import Group, Workspace, poll, say, wait_until
+from servers.resp import Closed, call, section, try_call
 from watch import Watch
 
 # Time limit for a switch or the loss of all copies after the restart.
@@ -74,9 +73,9 @@ class Emptied:
         replicas = [replica.port for replica in self.group.replicas]
         watch = Watch(self.plane.alive(), [])
         self.group.primary.process.kill()
-        self.forget_copies()
+        self.group.primary.remove_dump()
         watch.run(lambda _: False, self.case["restart-after-ms"] / 1000)
-        self.group.primary.start(self.workspace)
+        self.group.primary.start()
         wait_until("the restarted primary replies", 10, self.group.primary.replies)
         started = time.monotonic()
         wiped = {}
@@ -93,18 +92,12 @@ class Emptied:
         watch.run(lambda watch: watch.times(self.group.name), 0 if switched else 2)
         switched = watch.times(self.group.name)
         primary = self.primary()
-        saved = wait_or_not(3, lambda: size(primary) >= self.case["keys"])
+        saved = poll(3, lambda: size(primary) >= self.case["keys"])
         return {
             "saved": bool(saved),
             "switched": round((min(switched) - started) * 1000, 1) if switched else None,
             "wiped": round((min(wiped.values()) - started) * 1000, 1) if wiped else None,
         }
-
-    def forget_copies(self):
-        """Removes the file that a primary writes for its replicas, which would restore old data at the restart."""
-        file = os.path.join(self.group.primary.folder, "dump.rdb")
-        if os.path.exists(file):
-            os.remove(file)
 
     def primary(self):
         return int(call(self.plane.alive()[0], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.group.name)[1])
@@ -128,13 +121,6 @@ def size(port):
     return found if isinstance(found, int) else -1
 
 
-def wait_or_not(seconds, condition):
-    try:
-        return wait_until("", seconds, condition)
-    except TimeoutError:
-        return False
-
-
 def cases(plane, only):
     """The cases for one system, or all combinations of the values in `only`."""
     usual = {name: values[0] for name, values in CASES.items()}
@@ -148,8 +134,7 @@ def measure(planes, runs, failed, only=None):
     """Measures all cases."""
     results, serial = [], 0
     for kind in planes:
-        workspace = Workspace()
-        try:
+        with Workspace(KEEP_FOLDER) as workspace:
             version = redis_version(workspace)
             plane = kind(workspace)
             plane.start()
@@ -170,8 +155,6 @@ def measure(planes, runs, failed, only=None):
                         failed.append(f"{case}: {error}")
                 say(f"    {found}")
                 results.append({"redis": version, "plane": kind.name, "case": case, "runs": found})
-        finally:
-            workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_COMPARE_KEEP")))
     return results
 
 

@@ -5,8 +5,9 @@ import random
 import signal
 import time
 
-from planes import Cfgserver
-from processes import Group, Workspace, keys_missing, wait_until
+from servers.planes import Cfgserver
+from servers.processes import Group, Workspace, keys_missing, wait_until
+from servers.resp import call
 from watch import Watch
 from writer import Writer
 
@@ -14,10 +15,7 @@ SETTINGS = ("down-after-milliseconds", 1000)
 EVENT_SECONDS = 30
 # Longest random pause before a run, so that the runs do not all start at the same phase of a timer.
 JITTER_SECONDS = 1.0
-
-
-def say(text):
-    print(text, flush=True)
+KEEP_FOLDER = bool(os.environ.get("CFGSERVER_COMPARE_KEEP"))
 
 
 class Scene:
@@ -27,7 +25,7 @@ class Scene:
         self.plane_type, self.count, self.replicas, self.label = plane_type, count, replicas, label
 
     def __enter__(self):
-        self.workspace = Workspace()
+        self.workspace = Workspace(KEEP_FOLDER)
         try:
             self.groups = [Group(self.workspace, f"{self.label}{number}", self.replicas) for number in range(self.count)]
             for group in self.groups:
@@ -39,11 +37,11 @@ class Scene:
             self.plane.wait_healthy(self.groups)
             return self
         except BaseException:
-            self.workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_COMPARE_KEEP")))
+            self.workspace.close()
             raise
 
     def __exit__(self, *_):
-        self.workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_COMPARE_KEEP")))
+        self.workspace.close()
 
     def watch(self, group):
         return Watch(self.plane.alive(), [replica.port for replica in group.replicas])
@@ -92,8 +90,6 @@ def hung(plane_type, runs):
 
 def planned(plane_type, runs):
     """Sends SENTINEL FAILOVER while a client writes."""
-    from resp import call
-
     result = {"first": [], "last": [], "lost": [], "acknowledged": [], "pause": [], "early": 0}
     with Scene(plane_type, runs, 2) as scene:
         for group in scene.groups:
@@ -154,7 +150,7 @@ def leader_killed(runs):
             time.sleep(random.random() * JITTER_SECONDS)
             started = time.monotonic()
             plane.processes[leader].kill()
-            result["write"].append(ms(plane.write_until_accepted(group, EVENT_SECONDS) - started))
+            result["write"].append(ms(plane.set_until_accepted(group.name, "parallel-syncs", 1, timeout_s=6) - started))
             plane.start_node(leader)
             plane.wait_replies(leader)
             plane.wait_healthy([group])

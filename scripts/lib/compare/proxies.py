@@ -4,9 +4,9 @@ import json
 import os
 import signal
 
-from planes import Cfgserver, Sentinel
-from processes import wait_until
-from resp import try_call
+from servers.planes import Cfgserver, Sentinel
+from servers.processes import poll, wait_until
+from servers.resp import try_call
 
 POOL = "sigma"
 # BDRP requires group names of the form POOL-SERVER.
@@ -62,11 +62,7 @@ class Proxy:
 
     def wait_connected(self):
         """Waits for a connection to a node; returns whether there was one in time."""
-        try:
-            wait_until(f"{self.name} is connected", START_SECONDS, lambda: self.node() is not None)
-        except TimeoutError:
-            return False
-        return True
+        return poll(START_SECONDS, lambda: self.node() is not None)
 
 
 class Bdrp(Proxy):

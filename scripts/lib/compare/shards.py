@@ -5,8 +5,8 @@ import ctypes
 import multiprocessing
 import time
 
-from processes import wait_until
-from resp import Closed, Connection, try_call
+from servers.processes import poll, wait_until
+from servers.resp import Closed, Connection, try_call
 
 PAUSE_SECONDS = 0.002
 # Longer than any pause of a healthy proxy.
@@ -29,11 +29,7 @@ class ShardWriter:
 
     def wait_good_since(self, moment, seconds):
         """Waits for a successful write after this moment; returns whether there was one in time."""
-        try:
-            wait_until("a good write", seconds, lambda: self.last_good.value > moment)
-        except TimeoutError:
-            return False
-        return True
+        return poll(seconds, lambda: self.last_good.value > moment)
 
     def finish(self):
         self.pipe.send("stop")

@@ -3,7 +3,7 @@
 import select
 import time
 
-from resp import Closed, Connection
+from servers.resp import Closed, Connection
 
 
 class Watch:

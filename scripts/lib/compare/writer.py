@@ -4,7 +4,7 @@ import multiprocessing
 import select
 import time
 
-from resp import Closed, Connection, call
+from servers.resp import Closed, Connection, call
 
 
 class Writer:

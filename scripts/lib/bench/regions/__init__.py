@@ -6,7 +6,8 @@ import subprocess
 import sys
 import tempfile
 
-from scene import Cfgserver, say
+from scene import Cfgserver
+from servers.processes import say
 
 TRIES = 20
 # Ends with this process, and takes all that runs inside with it. Before other work of the machine, which would be measured too.

@@ -3,8 +3,8 @@
 import collections
 import time
 
-from processes import wait_until
 from scene import Scene
+from servers.processes import poll, wait_until
 from takeover import take_over, wait_following
 
 SETTLE_S, CUT_S = 1, 3
@@ -35,17 +35,15 @@ def once(scene, gap_s):
     scene.link.tell("cut-nodes")
     time.sleep(gap_s)
     scene.link.tell("open")
-    try:
-        wait_until("the old nodes end", 30, lambda: not any(node.process.running() for node in old_nodes))
-    except TimeoutError:
-        pass  # counted below
+    # Old nodes that keep running are counted below.
+    poll(30, lambda: not any(node.process.running() for node in old_nodes))
     wait_following(scene)
     time.sleep(SETTLE_S)
     old_writers.stop()
     lost = scene.lost("nj", "after", writers.stop())
     running = [node for node in old_nodes if node.process.running()]
     ended = [node for node in old_nodes if node not in running]
-    scene.keeps_logs = any(lost.values()) or bool(running)
+    scene.workspace.keep_folder = any(lost.values()) or bool(running)
     return {"lost writes": sum(map(len, lost.values())), "old nodes that went on": len(running),
             "ended without the steps": sum(STEPS not in node.process.last_line() for node in ended)}
 
@@ -56,7 +54,7 @@ def recover(scene):
     for node in [first, *others]:
         node.process.kill()
     scene.nodes = [node for node in scene.nodes if node not in others]
-    scene.cli("nj", "recover", "--data-dir", first.folder, "--yes")
+    scene.cli("nj", "recover", "--data-dir", str(first.folder), "--yes")
     first.start()
-    wait_until("the recovered node leads", 30, lambda: isinstance(first.call("SENTINEL", "MASTERS"), list))
+    wait_until("the recovered node leads", 30, lambda: isinstance(first.try_call("SENTINEL", "MASTERS"), list))
     scene.cli("nj", "changes", "resume")

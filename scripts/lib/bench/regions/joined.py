@@ -8,9 +8,9 @@ import time
 
 import places
 from link import ONE_WAY_S
-from processes import Cost, wait_until
-from resp import Connection
 from scene import REGIONS, Instance, Scene
+from servers.processes import Cost, wait_until
+from servers.resp import Connection
 
 KEYS, BURST, LATENCIES, CONFLICTS = 1_000_000, 2_000_000, 2_000, 200
 CUT_S, CUT_BYTES_PER_S, CUT_VALUE = 600, 10 << 20, "x" * 10_000
@@ -30,10 +30,10 @@ class Joined(Scene):
         self.pairs = []
         for number in range(len(self.names)):
             pair = [Instance(self.workspace, region, number, options=["--hz", "1"]) for region in REGIONS]
-            wait_until("the primaries reply", 30, lambda: all(side.call("PING") == "PONG" for side in pair))
+            wait_until("the primaries reply", 30, lambda: all(side.replies() for side in pair))
             self.pairs.append(pair)
         for first in range(0, self.keys, 10_000):
-            self.pairs[0][0].call("EVAL", FILL, 0, first)
+            self.pairs[0][0].try_call("EVAL", FILL, 0, first)
 
     def sections(self):
         text = f"[joined.both]\npools = {json.dumps(REGIONS)}\n"
@@ -47,7 +47,7 @@ class Joined(Scene):
             region, self.binary, "keeper", "--listen", f"{network}.0.9:{KEEPER_PORT}", "--node", self.nodes[0].address(),
             "--dir", os.path.join(self.workspace.folder, f"keeper-{region}"), "--node-user", "operator",
             "--node-password-file", self.secret)) for region, network in places.NETWORKS.items()]
-        wait_until("both keepers are heard", 30, lambda: str(self.nodes[0].call("CFG", "KEEPER", "LIST")).count('"address"') == 2)
+        wait_until("both keepers are heard", 30, lambda: str(self.nodes[0].try_call("CFG", "KEEPER", "LIST")).count('"address"') == 2)
 
     def wait_started(self):
         def is_level():
@@ -95,8 +95,8 @@ class Way:
 
 
 def connect(instance):
-    with places.inside(instance.region):
-        return Connection(instance.port, 60.0, instance.host)
+    with instance.host.network():
+        return Connection(instance.port, 60.0, instance.host.address)
 
 
 def plain_way(scene):
@@ -105,7 +105,7 @@ def plain_way(scene):
     options = ["--repl-backlog-size", "8gb", "--client-output-buffer-limit", "replica 0 0 0"]
     primary = Instance(scene.workspace, REGIONS[1], number, options=options)
     replica = Instance(scene.workspace, REGIONS[0], number, primary)
-    wait_until("the replica is in sync", 60, lambda: replica.follows(primary))
+    wait_until("the replica is in sync", 60, lambda: replica.replicates_from(primary))
     return Way(primary, replica)
 
 
@@ -113,7 +113,8 @@ def burst(way, relay, count):
     """Processor time for each write: of the relay, and of the instance that applies it, against the one that took it."""
     costs = [Cost(process) for process in (relay, way.source.process, way.target.process)]
     before = [cost.cpu_s() for cost in costs]
-    words = ["redis-benchmark", "-h", way.source.host, "-p", way.source.port, "-n", count, "-c", 4, "-P", 64, "-r", 100_000, "-t", "set"]
+    words = ["redis-benchmark", "-h", way.source.host.address, "-p", way.source.port, "-n", count, "-c", 4, "-P", 64,
+             "-r", 100_000, "-t", "set"]
     subprocess.run(places.command(way.source.region, *map(str, words)), check=True, stdout=subprocess.DEVNULL)
     way.wait_level()
     used, source, target = (cost.cpu_s() - then for cost, then in zip(costs, before))

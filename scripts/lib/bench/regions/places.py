@@ -2,7 +2,8 @@
 
 import contextlib
 import ctypes
-import subprocess
+
+from servers.processes import Host, execute
 
 # The first two bytes of the addresses of a region.
 NETWORKS = {"bj": "10.1", "nj": "10.2"}
@@ -12,28 +13,21 @@ CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
-def run(*words):
-    """Runs a program that only fails if this machine cannot do what is needed."""
-    finished = subprocess.run(words, capture_output=True, text=True, check=False)
-    if finished.returncode != 0:
-        raise RuntimeError(f"{' '.join(words)}: {finished.stderr.strip()}")
-
-
 def make():
     """Makes the namespaces. Their names are on a file system that only this process and its children see."""
-    run("mount", "-t", "tmpfs", "tmpfs", "/run")
+    execute("mount", "-t", "tmpfs", "tmpfs", "/run")
     for region, network in NETWORKS.items():
-        run("ip", "netns", "add", region)
-        run("ip", "-n", region, "link", "set", "lo", "up")
+        execute("ip", "netns", "add", region)
+        execute("ip", "-n", region, "link", "set", "lo", "up")
         # Each address of the network is one of this region, without being listed.
-        run("ip", "-n", region, "route", "add", "local", f"{network}.0.0/16", "dev", "lo")
+        execute("ip", "-n", region, "route", "add", "local", f"{network}.0.0/16", "dev", "lo")
 
 
 def join(region, other):
     """Sends what is for the other region to the device."""
-    run("ip", "-n", region, "addr", "add", f"{NETWORKS[region]}.255.1/32", "dev", DEVICE)
-    run("ip", "-n", region, "link", "set", "dev", DEVICE, "txqueuelen", "20000", "up")
-    run("ip", "-n", region, "route", "add", f"{NETWORKS[other]}.0.0/16", "dev", DEVICE)
+    execute("ip", "-n", region, "addr", "add", f"{NETWORKS[region]}.255.1/32", "dev", DEVICE)
+    execute("ip", "-n", region, "link", "set", "dev", DEVICE, "txqueuelen", "20000", "up")
+    execute("ip", "-n", region, "route", "add", f"{NETWORKS[other]}.0.0/16", "dev", DEVICE)
 
 
 def region_of(address):
@@ -44,6 +38,11 @@ def region_of(address):
 def command(region, *words):
     """The words that run a program in a region, as the same process."""
     return ["nsenter", f"--net=/run/netns/{region}", *words]
+
+
+def host(region: str, suffix: str) -> Host:
+    """The host of a region whose address ends with these two bytes."""
+    return Host(f"{NETWORKS[region]}.{suffix}", command(region), lambda: inside(region))
 
 
 def enter(region):

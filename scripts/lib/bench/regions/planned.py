@@ -25,7 +25,7 @@ def measure(binary, groups):
         lost = [scene.lost("bj", f"from-{region}", numbers) for region, numbers in acknowledged.items()]
         found["acknowledged writes"] = sum(len(numbers) for each in acknowledged.values() for numbers in each.values())
         found["lost writes"] = sum(len(numbers) for each in lost for numbers in each.values())
-        scene.keeps_logs = found["lost writes"] > 0
+        scene.workspace.keep_folder = found["lost writes"] > 0
     return found
 
 

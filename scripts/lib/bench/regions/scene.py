@@ -4,11 +4,12 @@ import os
 import secrets
 import subprocess
 import time
+from collections.abc import Sequence
 
 import places
 from link import NODE_PORT, Link
-from processes import Workspace, wait_until
-from resp import Closed, Connection, section
+from servers import planes
+from servers.processes import Host, Redis, Workspace, wait_until
 from writers import Writers
 
 REGIONS = list(places.NETWORKS)
@@ -22,73 +23,23 @@ WRITES_PER_SECOND = 1000
 SHORTEST_PAUSE_S = 0.01
 
 
-class Instance:
-    """A redis-server."""
+class Instance(Redis):
+    """The redis-server of a group in a region."""
 
-    def __init__(self, workspace, region, number, primary=None, shift=0, options=()):
-        network = places.NETWORKS[region]
-        self.region, self.host, self.port = region, f"{network}.1.{(number + shift) % HOSTS + 1}", FIRST_PORT + number
-        name = f"redis-{self.host}-{self.port}"
-        folder = os.path.join(workspace.folder, name)
-        os.mkdir(folder)
-        words = ["redis-server", "--dir", folder, "--port", self.port, "--bind", self.host, "--protected-mode", "no", "--save", "",
-                 "--appendonly", "no", "--repl-diskless-sync-delay", "0", "--replica-announce-ip", self.host, *options]
-        if primary:
-            words += ["--replicaof", primary.host, primary.port]
-        self.process = workspace.start(name, places.command(region, *map(str, words)))
-
-    def address(self):
-        return f"{self.host}:{self.port}"
-
-    def call(self, *words):
-        return call(self.region, self.host, self.port, *words)
-
-    def info(self, name):
-        return section(self.call("INFO", name))
-
-    def follows(self, primary):
-        info = self.info("replication")
-        return info.get("master_host") == primary.host and info.get("master_link_status") == "up"
+    def __init__(self, workspace: Workspace, region: str, number: int, primary: Redis | None = None, shift: int = 0,
+                 options: Sequence[str] = ()) -> None:
+        self.region = region
+        host = places.host(region, f"1.{(number + shift) % HOSTS + 1}")
+        super().__init__(workspace, primary, ["--protected-mode", "no", *options], host, FIRST_PORT + number)
 
 
-class Node:
-    """A node of cfgserver with its data directory."""
+class Node(planes.Node):
+    """A node in a region, with a folder for lost writes."""
 
-    def __init__(self, scene, region, identity, options):
-        self.scene, self.region, self.identity = scene, region, identity
-        self.host = node_host(region, identity)
-        self.folder = os.path.join(scene.workspace.folder, f"node-{identity}")
-        self.lost = os.path.join(scene.workspace.folder, f"lost-{identity}")
-        self.words = [scene.binary, "serve", "--node-id", identity, "--listen", self.address(), "--data-dir", self.folder,
-                      "--lost-writes-dir", self.lost, "--cluster-secret-file", scene.secret, *options]
-        self.start()
-
-    def address(self):
-        return f"{self.host}:{NODE_PORT}"
-
-    def start(self):
-        words = places.command(self.region, *map(str, self.words))
-        self.process = self.scene.workspace.start(f"node-{self.identity}", words)
-
-    def call(self, *words):
-        return call(self.region, self.host, NODE_PORT, *words)
-
-
-def node_host(region, identity):
-    return f"{places.NETWORKS[region]}.0.{identity}"
-
-
-def call(region, host, port, *words):
-    """Sends one request from within a region; returns the reply, or `None` if there is none."""
-    try:
-        with places.inside(region):
-            connection = Connection(port, 2.0, host)
-        try:
-            return connection.call(*words)
-        finally:
-            connection.close()
-    except Closed:
-        return None
+    def __init__(self, scene: "Scene", region: str, identity: int, members: Sequence[tuple[Host, int]]) -> None:
+        self.region, self.lost = region, os.path.join(scene.workspace.folder, f"lost-{identity}")
+        options = ["--lost-writes-dir", self.lost, "--cluster-secret-file", scene.secret]
+        super().__init__(scene.workspace, f"node-{identity}", scene.binary, identity, members, options)
 
 
 class Scene:
@@ -101,7 +52,7 @@ class Scene:
         self.names = [f"orders-{number}" for number in range(groups)]
 
     def __enter__(self):
-        self.workspace, self.link, self.keeps_logs = Workspace(), Link(), False
+        self.workspace, self.link = Workspace(), Link()
         try:
             self.start()
             return self
@@ -110,7 +61,8 @@ class Scene:
             raise
 
     def __exit__(self, error, *_):
-        self.workspace.close(keep_folder=self.keeps_logs or error is not None)
+        self.workspace.keep_folder |= error is not None
+        self.workspace.close()
         self.link.close()
 
     def start(self):
@@ -120,14 +72,14 @@ class Scene:
             file.write(SECRET)
         self.start_groups()
         homes = [region for region in REGIONS for _ in range(self.counts[region])]
-        peers = ",".join(f"{identity}={node_host(region, identity)}:{NODE_PORT}" for identity, region in enumerate(homes, 1))
-        self.nodes = [Node(self, region, identity, ["--peers", peers]) for identity, region in enumerate(homes, 1)]
+        members = [(places.host(region, f"0.{identity}"), NODE_PORT) for identity, region in enumerate(homes, 1)]
+        self.nodes = [Node(self, region, identity, members) for identity, region in enumerate(homes, 1)]
         for node in self.nodes:
-            wait_until(f"node {node.identity} replies", 30, lambda: isinstance(node.call("SENTINEL", "MASTERS"), list))
+            wait_until(f"node {node.identity} replies", 30, lambda: isinstance(node.try_call("SENTINEL", "MASTERS"), list))
         file = os.path.join(self.workspace.folder, "fleet.toml")
         self.write_fleet(file)
         # Planned work is for users with a password.
-        self.nodes[0].call("ACL", "SETUSER", "operator", "on", f">{SECRET}", "allkeys", "allchannels", "allcommands")
+        self.nodes[0].try_call("ACL", "SETUSER", "operator", "on", f">{SECRET}", "allkeys", "allchannels", "allcommands")
         self.before_apply()
         self.cli(REGIONS[0], "apply", "--yes", file)
         self.cli(REGIONS[0], "changes", "resume")
@@ -148,8 +100,8 @@ class Scene:
             self.groups[name] = [primary, *others]
         for name, (primary, *others) in self.groups.items():
             for other in others:
-                wait_until(f"a replica of {name} is in sync", 60, lambda: other.follows(primary))
-            primary.call("SET", "born", name)
+                wait_until(f"a replica of {name} is in sync", 60, lambda: other.replicates_from(primary))
+            primary.try_call("SET", "born", name)
 
     def write_fleet(self, file):
         with open(file, "w", encoding="ascii") as text:
@@ -189,7 +141,7 @@ class Scene:
         network = places.NETWORKS[region] + "."
         for name in self.names:
             def is_there():
-                found = node.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
+                found = node.try_call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
                 return isinstance(found, list) and found[0].startswith(network)
             wait_until(f"the primary of {name} is in {region}", seconds, is_there)
         return time.monotonic()
@@ -197,7 +149,7 @@ class Scene:
     def writers(self, region, key=None):
         """Starts a client for each group."""
         pause_s = len(self.names) * len(REGIONS) / WRITES_PER_SECOND
-        nodes = [(node.host, NODE_PORT) for node in self.nodes_in(region)]
+        nodes = [(node.host.address, NODE_PORT) for node in self.nodes_in(region)]
         return Writers(region, nodes, self.names, max(pause_s, SHORTEST_PAUSE_S), key or f"from-{region}")
 
     def lost(self, region, key, acknowledged):
@@ -205,7 +157,7 @@ class Scene:
         found = {}
         for name, instances in self.groups.items():
             primary = next(instance for instance in instances if instance.region == region)
-            found[name] = set(acknowledged[name]) - set(map(int, primary.call("LRANGE", key, 0, -1)))
+            found[name] = set(acknowledged[name]) - set(map(int, primary.try_call("LRANGE", key, 0, -1)))
         return found
 
     def full_copies(self):

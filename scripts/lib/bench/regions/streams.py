@@ -2,8 +2,8 @@
 
 import time
 
-from processes import wait_until
 from scene import Scene
+from servers.processes import wait_until
 
 GROUPS, ABROAD, WRITES, VALUE = 3, 2, 200, "x" * 50_000
 
@@ -15,7 +15,7 @@ def measure(binary):
         started = time.monotonic()
         for primary in primaries:
             for number in range(WRITES):
-                primary.call("SET", f"key-{number}", VALUE)
+                primary.try_call("SET", f"key-{number}", VALUE)
         written = sum(offset(primary) - start for primary, start in zip(primaries, offsets))
         for instances in scene.groups.values():
             for replica in instances[1:]:

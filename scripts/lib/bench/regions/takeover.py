@@ -4,9 +4,9 @@ import json
 import os
 import time
 
-from processes import wait_until
-from resp import encode
 from scene import Scene
+from servers.processes import wait_until
+from servers.resp import encode
 
 SETTLE_S, CUT_S = 3, 5
 
@@ -44,7 +44,7 @@ def announced(scene):
 def wait_following(scene):
     started = time.monotonic()
     for name, (old, new) in scene.groups.items():
-        wait_until(f"the old primary of {name} follows the new one", 120, lambda: old.follows(new) or time.sleep(0.05))
+        wait_until(f"the old primary of {name} follows the new one", 120, lambda: old.replicates_from(new) or time.sleep(0.05))
     return round(time.monotonic() - started, 1)
 
 
@@ -53,7 +53,7 @@ def compare(scene, acknowledged):
     missing = scene.lost("nj", "from-bj", acknowledged)
     reports = json.loads(scene.cli("nj", "lost", "--json"))
     exact = sum(is_exact(scene, report, missing[report["group"]]) for report in reports)
-    scene.keeps_logs = exact < len(scene.names)
+    scene.workspace.keep_folder = exact < len(scene.names)
     return {"lost writes": sum(map(len, missing.values())), "reported writes": sum(report["writes"] or 0 for report in reports),
             "groups without a count": sum(report["writes"] is None for report in reports),
             "groups without a file": sum(report["file"] is None for report in reports), "groups exact to the byte": exact}

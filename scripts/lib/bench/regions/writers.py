@@ -6,7 +6,7 @@ import socket
 import time
 
 import places
-from resp import encode
+from servers.resp import encode
 
 # A client gives up a reply after this time, and looks the primary up again.
 PATIENCE_S = 1.0

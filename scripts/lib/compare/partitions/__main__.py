@@ -10,8 +10,8 @@ from pathlib import Path
 from partitions.deployment import PartitionedDeployment
 from partitions.faults import Faults, inject_randomly, partition_once
 from partitions.run import Outcome, Run
-from planes import Cfgserver
-from processes import Redis, Workspace
+from servers.planes import Cfgserver
+from servers.processes import Redis, Workspace
 from stories.deployment import GROUP, NotRecovered
 
 
@@ -40,11 +40,8 @@ def main() -> None:
         sys.exit("use scripts/compare --partitions")
     run: Run = pickle.load(sys.stdin.buffer)
     Cfgserver.binary, Redis.program = run.cfgserver_program, run.redis_program
-    workspace = Workspace()
-    try:
+    with Workspace(keep_folder=True) as workspace:
         print(json.dumps(asdict(carry_out(run, workspace))))
-    finally:
-        workspace.close(keep_folder=True)
 
 
 if __name__ == "__main__":

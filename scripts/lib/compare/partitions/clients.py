@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from partitions.ledger import Ledger, Write
-from processes import Host
-from resp import Connection, section
+from servers.processes import Host
+from servers.resp import Connection, section
 from stories.client import Client, Command, look_up
 from stories.deployment import GROUP
 

@@ -9,8 +9,8 @@ from partitions.clients import SET_KEY, HostClients
 from partitions.ledger import Ledger, Span, Write
 from partitions.network import Network
 from partitions.run import Outcome, Run
-from processes import Workspace
-from resp import Connection
+from servers.processes import Workspace
+from servers.resp import Connection
 from stories.client import Client, look_up
 from stories.deployment import DOWN_AFTER_MS, FAILOVER_TIMEOUT_MS, GROUP, WARM_UP_S, Deployment, Members, time_of_day
 from stories.instance import AOF, Instance
@@ -48,7 +48,7 @@ class PartitionedDeployment(Deployment):
             self.expect(f"min-replicas-to-write {wanted}", lambda: primary.call("CONFIG", "GET", "min-replicas-to-write")[1] == wanted)
         self.sleep(WARM_UP_S)
         self.ready_at = time.monotonic()
-        self.note("instances: " + ", ".join(f"{instance.host.address}:{instance.port}" for instance in self.instances))
+        self.note("instances: " + ", ".join(instance.address() for instance in self.instances))
         self.note("nodes: " + ", ".join(map(self.plane.address, self.plane.ports)))
 
     def _add_instance(self, *config: str) -> Instance:

@@ -9,8 +9,8 @@ from collections.abc import Collection
 from partitions.deployment import PartitionedDeployment
 from partitions.network import Link
 from partitions.run import Soak
-from planes import Cfgserver
-from resp import section
+from servers.planes import Cfgserver
+from servers.resp import section
 from stories.instance import Instance
 
 PARTITION_S = 20

@@ -1,9 +1,8 @@
 """Pretend hosts on loopback addresses, and the cuts between them. Only for a process with a new network namespace."""
 
-import subprocess
 from collections.abc import Collection, Iterable
 
-from processes import Host
+from servers.processes import Host, execute
 
 FIRST_USER_ID = 40_000
 # The servers keep root's access to files, so that they can run from any folder and rewrite their configuration.
@@ -18,12 +17,6 @@ table ip partitions {
 HEAL = "flush set ip partitions cuts\n"
 
 Link = tuple[int, int]
-
-
-def execute(*words: str, script: str = "") -> None:
-    finished = subprocess.run(words, input=script, capture_output=True, text=True, check=False)
-    if finished.returncode != 0:
-        raise RuntimeError(f"{' '.join(words)}: {finished.stderr.strip()}")
 
 
 def make_host(number: int) -> Host:

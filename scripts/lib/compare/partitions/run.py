@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from partitions.layouts import Layout
-from planes import Cfgserver, Sentinel
+from servers.planes import Cfgserver, Sentinel
 
 
 @dataclass(frozen=True)

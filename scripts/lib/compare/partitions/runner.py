@@ -14,8 +14,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from measures import say
 from partitions.run import Outcome, Run
+from servers.processes import say
 from stories.deployment import POLL_S, STORY_LOG, Cancelled
 from stories.runner import save_logs
 
@@ -23,6 +23,8 @@ from stories.runner import save_logs
 ENCLOSURE = ("setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--")
 PROGRAMS = ("ip", "nft", "setpriv", "unshare")
 TIMELINE_LINES = 60
+# The folders that hold the packages `partitions` and `servers`.
+IMPORT_PATH = os.pathsep.join(map(str, Path(__file__).resolve().parents[1:3]))
 
 # Layout name -> side name -> the fields of an outcome.
 Results = dict[str, dict[str, dict[str, Any]]]
@@ -65,7 +67,7 @@ def enclose(run: Run, logs: Path, cancelled: threading.Event) -> Outcome:
     logs.mkdir(parents=True)
     errors = logs / "harness.log"
     with tempfile.TemporaryDirectory(prefix="cfgserver-partitions.", ignore_cleanup_errors=True) as folder, errors.open("wb") as stderr:
-        environment = {**os.environ, "TMPDIR": folder, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
+        environment = {**os.environ, "TMPDIR": folder, "PYTHONPATH": IMPORT_PATH}
         with subprocess.Popen([*ENCLOSURE, sys.executable, "-m", "partitions"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr,
                               env=environment, start_new_session=True) as child:
             try:

@@ -206,7 +206,7 @@ def host_lost_during_full_sync(d: Deployment) -> None:
     primary.call("CONFIG", "SET", "rdb-key-save-delay", 30_000)
     primary.call("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0")
     primary.fill("upload", 1, 4_000_000)
-    d.expect("a full sync", lambda: replica.replication().get("master_sync_in_progress") == "1")
+    d.expect("a full sync", lambda: replica.info("replication").get("master_sync_in_progress") == "1")
     primary.pause()
 
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from resp import Closed, Connection, ReplyError
+from servers.resp import Closed, Connection, ReplyError
 
 INTERVAL_S = 0.1
 LOOKUP_INTERVAL_S = 1.0

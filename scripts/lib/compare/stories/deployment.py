@@ -7,8 +7,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from planes import Cfgserver, Sentinel
-from processes import Workspace, wait_until
+from servers.planes import Cfgserver, Sentinel
+from servers.processes import Workspace, poll, wait_until
 from stories.client import Client, Command, look_up
 from stories.instance import RDB, Instance
 from stories.outcome import Outcome, Topology
@@ -120,12 +120,7 @@ class Deployment:
             raise Cancelled
 
     def poll(self, condition: Callable[[], bool], seconds: float) -> bool:
-        deadline = time.monotonic() + seconds
-        while not condition():
-            if time.monotonic() > deadline:
-                return False
-            self.sleep(POLL_S)
-        return True
+        return poll(seconds, condition, POLL_S, self.sleep)
 
     def expect(self, what: str, condition: Callable[[], bool]) -> None:
         """Waits for something that does not depend on the nodes. Without it the story cannot be staged."""
@@ -151,11 +146,12 @@ class Deployment:
 
     def await_failover(self, old: Instance) -> Instance:
         """Waits until another primary is published, and returns it."""
-        deadline = time.monotonic() + RECOVERY_S
-        while (new := self.published_primary()) is None or new is old:
-            if time.monotonic() > deadline:
-                raise NotRecovered
-            self.sleep(POLL_S)
+        def successor() -> Instance | None:
+            primary = self.published_primary()
+            return None if primary is old else primary
+
+        if not (new := poll(RECOVERY_S, successor, POLL_S, self.sleep)):
+            raise NotRecovered
         self.note(f"the primary has moved from {old.port} to {new.port}")
         return new
 

@@ -5,37 +5,34 @@ import os
 import shutil
 import signal
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any
 
-from processes import LOCALHOST, Host, Redis, Workspace, wait_until
-from resp import ReplyError, call, section, try_call
+from servers.processes import LOCALHOST, Host, Redis, Workspace, wait_until
+from servers.resp import ReplyError, call
 
 NO_PERSISTENCE = ('save ""',)
 RDB = ("save 3600 1",)
 AOF = ('save ""', "appendonly yes")
 
 
-class Instance:
+class Instance(Redis):
     """Uses the defaults of Redis except for `config`. With `static_config`, a restart discards CONFIG REWRITE, as in a container."""
 
     def __init__(self, workspace: Workspace, config: Sequence[str], static_config: bool, host: Host = LOCALHOST) -> None:
-        self.workspace = workspace
-        self.host = host
-        self.port: int = workspace.port()
-        self.config = list(config)
-        self.static_config = static_config
-        self.folder = Path(workspace.folder, f"redis-{self.port}")
-        self.start()
+        self.config, self.static_config = list(config), static_config
+        super().__init__(workspace, host=host)
 
-    def start(self) -> None:
+    def prepare(self) -> list[object]:
         file = self.folder / "redis.conf"
         if self.static_config or not file.exists():
             self.folder.mkdir(exist_ok=True)
             file.write_text("\n".join([f"port {self.port}", f"bind {self.host.address}", f'dir "{self.folder}"', *self.config, ""]))
-        self.process = self.workspace.start(f"redis-{self.port}", [*self.host.launcher, Redis.program, str(file)])
+        return [self.program, file]
+
+    def start(self) -> None:
+        super().start()
         self.paused = False
-        wait_until(f"redis {self.port} replies", 20, lambda: try_call(self.port, "PING", host=self.host.address) == "PONG")
+        wait_until(f"redis {self.port} replies", 20, self.replies)
 
     def kill(self) -> None:
         self._signal(signal.SIGKILL)
@@ -81,14 +78,3 @@ class Instance:
 
     def delete(self, prefix: str, count: int) -> None:
         self.call("DEL", *(f"{prefix}:{number}" for number in range(count)))
-
-    def replication(self) -> dict[str, str]:
-        """INFO replication; empty if the server does not reply."""
-        return section(try_call(self.port, "INFO", "replication", host=self.host.address))
-
-    def is_primary(self) -> bool:
-        return self.replication().get("role") == "master"
-
-    def replicates_from(self, primary: "Instance") -> bool:
-        info = self.replication()
-        return info.get("master_port") == str(primary.port) and info.get("master_link_status") == "up"

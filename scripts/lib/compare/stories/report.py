@@ -3,7 +3,7 @@
 from collections import Counter
 from typing import Any
 
-from planes import Cfgserver, Sentinel
+from servers.planes import Cfgserver, Sentinel
 from stories.catalog import STORIES
 from stories.outcome import Outcome, Topology
 from stories.runner import Results

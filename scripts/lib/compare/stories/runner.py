@@ -9,10 +9,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from measures import say
-from planes import Cfgserver, Sentinel
-from processes import Workspace
-from resp import Closed
+from servers.planes import Cfgserver, Sentinel
+from servers.processes import Workspace, say
+from servers.resp import Closed
 from stories.deployment import GROUP, Deployment, NotRecovered
 from stories.outcome import Outcome
 from stories.story import Story
@@ -47,8 +46,7 @@ def run_all(runs: Sequence[tuple[Story, PlaneType]], jobs: int, logs: Path, resu
 
 def run(story: Story, plane: PlaneType, logs: Path, cancelled: threading.Event) -> Outcome:
     with contextlib.ExitStack() as cleanup:
-        workspace = Workspace()
-        cleanup.callback(workspace.close)
+        workspace = cleanup.enter_context(Workspace())
         cleanup.callback(save_logs, Path(workspace.folder), logs)
         deployment = Deployment(workspace, plane(workspace), cancelled)
         cleanup.callback(deployment.close)

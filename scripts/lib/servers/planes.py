@@ -1,28 +1,44 @@
-"""The two control planes, cfgserver and Redis Sentinel, with the same interface: three nodes that monitor groups."""
+"""The two control planes, cfgserver and Redis Sentinel, with the same interface: nodes that monitor groups."""
 
 import os
 import subprocess
 import time
+from collections.abc import Sequence
 
-from processes import LOCALHOST, wait_until
-from resp import Closed, call, fields, section, try_call
+from servers.processes import LOCALHOST, Host, Server, Workspace, poll, wait_until
+from servers.resp import Closed, call, fields, section, try_call
 
 NODES = 3
 QUORUM = 2
 SETTLE_SECONDS = 60
+WRITE_SECONDS = 30
+
+
+class Node(Server):
+    """A node of cfgserver. `members` has the host and port of every node of its cluster, whose identities count from 1."""
+
+    def __init__(self, workspace: Workspace, name: str, binary: str, identity: int, members: Sequence[tuple[Host, int]],
+                 options: Sequence[object]) -> None:
+        self.binary, self.identity, self.members, self.options = binary, identity, members, options
+        super().__init__(workspace, name, *members[identity - 1])
+
+    def prepare(self) -> list[object]:
+        peers = ",".join(f"{identity}={host.address}:{port}" for identity, (host, port) in enumerate(self.members, 1))
+        return [self.binary, "serve", "--node-id", self.identity, "--listen", self.address(), "--data-dir", self.folder, "--peers", peers,
+                *self.options]
 
 
 class Plane:
-    """Three nodes."""
+    """A node on each of the hosts."""
 
     # Time limit for the start of a node. Sentinel rewrites its file for each group that it starts with.
     start_limit_s = 20
 
     def __init__(self, workspace, hosts=(LOCALHOST,) * NODES):
         self.workspace = workspace
-        self.ports = [workspace.port() for _ in range(NODES)]
+        self.ports = [workspace.port() for _ in hosts]
         self.hosts = dict(zip(self.ports, hosts))
-        self.processes = [None] * NODES
+        self.processes = [None] * len(hosts)
 
     def address(self, port):
         return f"{self.hosts[port].address}:{port}"
@@ -34,9 +50,9 @@ class Plane:
         return try_call(port, *words, host=self.hosts[port].address)
 
     def start(self):
-        for node in range(NODES):
+        for node in range(len(self.ports)):
             self.start_node(node)
-        for node in range(NODES):
+        for node in range(len(self.ports)):
             self.wait_replies(node)
 
     def wait_replies(self, node):
@@ -62,7 +78,7 @@ class Plane:
     def healthy(self, port, group):
         """Whether a node sees the whole group as healthy, and knows the other nodes."""
         primary = fields(self.try_call(port, "SENTINEL", "MASTER", group.name))
-        if primary.get("flags") != "master" or "failover-state" in primary or primary.get("num-other-sentinels") != str(NODES - 1):
+        if primary.get("flags") != "master" or "failover-state" in primary or primary.get("num-other-sentinels") != str(len(self.ports) - 1):
             return False
         listed = [fields(one) for one in self.try_call(port, "SENTINEL", "REPLICAS", group.name) or []]
         good = [one for one in listed if one.get("flags") == "slave" and one.get("master-link-status") == "ok"]
@@ -88,9 +104,13 @@ class Sentinel(Plane):
         # Sentinel saves its state in this file, which a restarted node needs.
         if not os.path.exists(file):
             with open(file, "w", encoding="ascii") as conf:
-                conf.write(f"port {self.ports[node]}\nbind {host.address}\ndir {folder}\n")
+                conf.write(f"port {self.ports[node]}\nbind {host.address}\ndir {folder}\n{self.config()}")
         words = [*host.launcher, "redis-server", file, "--sentinel"]
         self.processes[node] = self.workspace.start(f"sentinel-{self.ports[node]}", words)
+
+    def config(self) -> str:
+        """Further lines of a node's configuration file."""
+        return ""
 
     def monitor(self, group, settings):
         for port in self.ports:
@@ -113,11 +133,8 @@ class Cfgserver(Plane):
     binary = None
 
     def start_node(self, node):
-        peers = ",".join(f"{number + 1}={self.address(port)}" for number, port in enumerate(self.ports))
-        host = self.hosts[self.ports[node]]
-        words = [*host.launcher, self.binary, "serve", "--node-id", str(node + 1), "--listen", self.address(self.ports[node]),
-                 "--data-dir", os.path.join(self.workspace.folder, f"node-{self.ports[node]}"), "--peers", peers, *self.options(node)]
-        self.processes[node] = self.workspace.start(f"node-{self.ports[node]}", words)
+        members, options = [(host, port) for port, host in self.hosts.items()], self.options(node)
+        self.processes[node] = Node(self.workspace, f"node-{self.ports[node]}", str(self.binary), node + 1, members, options).process
 
     def options(self, _node):
         """Further options of a node."""
@@ -149,28 +166,26 @@ class Cfgserver(Plane):
     def remove(self, group):
         expect_ok(self.call(self.alive()[0], "SENTINEL", "REMOVE", group.name, timeout=10))
 
-    def command(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def command(self, *words: str, timeout_s: float | None = 60) -> subprocess.CompletedProcess[str]:
         """Runs the command-line tool against these nodes. Its error messages are part of `stdout`."""
         nodes = ",".join(map(self.address, self.ports))
         return subprocess.run([str(self.binary), *words, "--node", nodes], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, text=True, check=False, timeout=60)
+                              stderr=subprocess.STDOUT, text=True, check=False, timeout=timeout_s)
 
     def force_failover(self, group_name: str, to_port: int) -> bool:
         return self.command("failover", group_name, "--allow-old-data", "--to", f"127.0.0.1:{to_port}", "--yes").returncode == 0
 
-    def write_until_accepted(self, group, seconds):
-        """Sends a write to each running node in turn until one is acknowledged; returns when."""
-        deadline = time.monotonic() + seconds
-        value = 1
-        while time.monotonic() < deadline:
-            for port in self.alive():
-                try:
-                    if self.call(port, "SENTINEL", "SET", group.name, "parallel-syncs", value, timeout=6) == "OK":
-                        return time.monotonic()
-                except Closed:
-                    pass
-            time.sleep(0.005)
-        raise TimeoutError(f"no write was accepted within {seconds} s")
+    def set_until_accepted(self, group_name: str, setting: str, value: object, timeout_s: float) -> float:
+        """Sends a setting to each running node in turn until one acknowledges it; returns when. `timeout_s` is for one request."""
+        def accepts(port: int) -> bool:
+            try:
+                return self.call(port, "SENTINEL", "SET", group_name, setting, value, timeout=timeout_s) == "OK"
+            except Closed:
+                return False
+
+        if not poll(WRITE_SECONDS, lambda: any(map(accepts, self.alive())), pause_s=0.005):
+            raise TimeoutError(f"no write was accepted within {WRITE_SECONDS} s")
+        return time.monotonic()
 
 
 def expect_ok(reply):

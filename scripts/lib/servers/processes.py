@@ -1,4 +1,4 @@
-"""Starts servers on free loopback ports, and ends them by process id."""
+"""Starts servers, by default on free loopback ports, and ends them by process id."""
 
 import contextlib
 import os
@@ -9,10 +9,12 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
 
-from resp import Closed, call, section, try_call
+from servers.resp import Closed, Connection, call, section, try_call
 
 # Below the range that the kernel uses for outgoing connections.
 PORT_LOW, PORT_HIGH = map(int, os.environ.get("CFGSERVER_TEST_PORTS", "20000-29999").split("-"))
@@ -21,17 +23,33 @@ PORT_COUNT = PORT_HIGH - PORT_LOW + 1
 # 127.0.0.1 stays free for the server.
 PORT_HOLDER = "127.77.77.77"
 
+Value = TypeVar("Value")
 
-def wait_until(what, seconds, condition):
-    """Waits until a condition is true; returns its value."""
+
+def say(text: str) -> None:
+    print(text, flush=True)
+
+
+def poll(seconds: float, condition: Callable[[], Value], pause_s: float = 0.01, sleep: Callable[[float], None] = time.sleep) -> Value:
+    """Waits until a condition is true or the time is over; returns its last value."""
     deadline = time.monotonic() + seconds
-    while True:
-        value = condition()
-        if value:
-            return value
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"not within {seconds} s: {what}")
-        time.sleep(0.01)
+    while not (value := condition()) and time.monotonic() <= deadline:
+        sleep(pause_s)
+    return value
+
+
+def wait_until(what: str, seconds: float, condition: Callable[[], Value]) -> Value:
+    """Like `poll`, but raises an error when the time is over."""
+    if value := poll(seconds, condition):
+        return value
+    raise TimeoutError(f"not within {seconds} s: {what}")
+
+
+def execute(*words: str, script: str = "") -> None:
+    """Runs a program to its end, with `script` as its input. Raises an error if it fails."""
+    finished = subprocess.run(words, input=script, capture_output=True, text=True, check=False)
+    if finished.returncode != 0:
+        raise RuntimeError(f"{' '.join(words)}: {finished.stderr.strip()}")
 
 
 @dataclass(frozen=True)
@@ -40,19 +58,34 @@ class Host:
 
     address: str
     launcher: Sequence[str] = ()
+    network: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext
+    """Enters the network namespace from which the address is reachable."""
 
 
 LOCALHOST = Host("127.0.0.1")
 
 
 class Workspace:
-    """Owns a folder, ports and processes. `close` ends the processes and removes the folder."""
+    """Owns a folder, ports and processes. `close`, or the end of a `with` block, ends the processes and removes the folder."""
 
-    def __init__(self):
+    def __init__(self, keep_folder: bool = False) -> None:
+        self.keep_folder = keep_folder
         self.folder = tempfile.mkdtemp(prefix="cfgserver-compare.")
-        self.holders = []
-        self.processes = []
+        self.holders: list[socket.socket] = []
+        self.processes: list[Process] = []
         self.next_port = random.randrange(PORT_COUNT)
+
+    def __enter__(self) -> "Workspace":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def write(self, name: str, text: str) -> str:
+        """Writes a file in the folder; returns its path."""
+        path = Path(self.folder, name)
+        path.write_text(text, encoding="utf-8")
+        return str(path)
 
     def port(self):
         for _ in range(PORT_COUNT):
@@ -83,12 +116,12 @@ class Workspace:
     def forget_ended(self):
         self.processes = [process for process in self.processes if process.running()]
 
-    def close(self, keep_folder=False):
+    def close(self):
         for process in self.processes:
             process.kill()
         for holder in self.holders:
             holder.close()
-        if not keep_folder:
+        if not self.keep_folder:
             shutil.rmtree(self.folder, ignore_errors=True)
 
 
@@ -118,32 +151,68 @@ class Process:
         self.child.wait()
 
 
-class Redis:
-    """A redis-server without persistence."""
+class Server:
+    """A process that speaks RESP. Its folder and its log have its name."""
+
+    def __init__(self, workspace: Workspace, name: str, host: Host, port: int) -> None:
+        self.workspace, self.name, self.host, self.port = workspace, name, host, port
+        self.folder = Path(workspace.folder, name)
+        self.start()
+
+    def prepare(self) -> list[object]:
+        """Creates the files that a start needs; returns the command."""
+        raise NotImplementedError
+
+    def start(self) -> None:
+        """Starts the server, also again after its end."""
+        self.process = self.workspace.start(self.name, [*self.host.launcher, *map(str, self.prepare())])
+
+    def address(self) -> str:
+        return f"{self.host.address}:{self.port}"
+
+    def try_call(self, *words: object) -> Any:
+        with self.host.network():
+            return try_call(self.port, *words, host=self.host.address)
+
+    def info(self, name: str) -> dict[str, str]:
+        """A section of INFO; empty if the server does not reply."""
+        return section(self.try_call("INFO", name))
+
+    def replies(self) -> bool:
+        return self.try_call("PING") == "PONG"
+
+
+class Redis(Server):
+    """A redis-server without persistence. Servers on different hosts can be given the same `port`."""
 
     program = "redis-server"
-    host = LOCALHOST
 
-    def __init__(self, workspace, follow=None, options=()):
-        self.port = workspace.port()
-        self.folder = os.path.join(workspace.folder, f"redis-{self.port}")
-        os.makedirs(self.folder)
-        self.words = [self.program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder,
-                      "--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0", *options]
-        if follow:
-            self.words += ["--replicaof", "127.0.0.1", str(follow)]
-        self.start(workspace)
+    def __init__(self, workspace: Workspace, primary: Server | None = None, options: Sequence[object] = (), host: Host = LOCALHOST,
+                 port: int | None = None) -> None:
+        self.options = [*options, "--replicaof", primary.host.address, primary.port] if primary else options
+        prefix = f"redis-{host.address}" if port else "redis"
+        port = port or workspace.port()
+        super().__init__(workspace, f"{prefix}-{port}", host, port)
 
-    def start(self, workspace):
-        """Starts the server, also again after its end. It has no data then."""
-        self.process = workspace.start(f"redis-{self.port}", self.words)
+    def prepare(self) -> list[object]:
+        self.folder.mkdir(exist_ok=True)
+        announce = [] if self.host == LOCALHOST else ["--replica-announce-ip", self.host.address]
+        return [self.program, "--port", self.port, "--bind", self.host.address, "--dir", self.folder, "--save", "", "--appendonly", "no",
+                "--repl-diskless-sync-delay", 0, *announce, *self.options]
 
-    def replies(self):
-        return try_call(self.port, "PING") == "PONG"
+    def remove_dump(self) -> None:
+        """Removes the file of a full resync, which would restore old data at a restart."""
+        (self.folder / "dump.rdb").unlink(missing_ok=True)
 
-    def follows(self, port):
-        info = section(try_call(self.port, "INFO", "replication"))
-        return info.get("master_port") == str(port) and info.get("master_link_status") == "up"
+    def is_primary(self) -> bool:
+        return self.info("replication").get("role") == "master"
+
+    def follows(self, port: int, address: str | None = None) -> bool:
+        info = self.info("replication")
+        return info.get("master_port") == str(port) and address in (None, info.get("master_host")) and info.get("master_link_status") == "up"
+
+    def replicates_from(self, primary: Server) -> bool:
+        return self.follows(primary.port, primary.host.address)
 
 
 class Group:
@@ -157,7 +226,7 @@ class Group:
         self.add_replicas(workspace, replicas, options)
 
     def add_replicas(self, workspace, count, options=()):
-        self.replicas += [Redis(workspace, self.primary.port, options) for _ in range(count)]
+        self.replicas += [Redis(workspace, self.primary, options) for _ in range(count)]
 
     def wait_in_sync(self, seconds=20):
         for replica in self.replicas:
@@ -176,8 +245,6 @@ class Group:
 
 def keys_missing(port, keys):
     """Counts the keys that a server does not have."""
-    from resp import Connection
-
     connection = Connection(port, 10.0)
     missing = 0
     for start in range(0, len(keys), 500):
