@@ -5,10 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use cfgserver_test_support::Service;
+
 use crate::disk::Disk;
 use crate::enclosure::{BINARY, FOLDER};
 use crate::network::Host;
-use crate::service::Service;
 
 pub(crate) const PORT: u16 = 6_390;
 /// More than the groups of a run write; little enough to be filled.

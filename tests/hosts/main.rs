@@ -28,7 +28,6 @@ mod regions;
 mod report;
 mod run;
 mod scene;
-mod service;
 mod subscriber;
 mod trials;
 mod view;

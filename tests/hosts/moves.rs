@@ -45,7 +45,7 @@ fn ask(scene: &Scene, words: &[&str]) -> Result<(), String> {
 
 /// One request of the user who may move groups.
 pub(crate) fn as_mover(node: &crate::node::Node, words: &[&str]) -> Option<Value> {
-    let mut client = node.connect()?;
+    let mut client = node.connect().ok()?;
     client.try_call(&["AUTH", LOGIN[0], LOGIN[1]]).ok()?;
     client.try_call(words).ok()
 }

@@ -5,6 +5,9 @@
 
 use std::net::Ipv4Addr;
 use std::process::Command;
+use std::time::Duration;
+
+use cfgserver_test_support::{Site, without_settings};
 
 use crate::enclosure::run;
 
@@ -61,9 +64,18 @@ impl Host {
         host
     }
 
+    pub(crate) fn site(&self) -> Site {
+        Site {
+            ip: self.ip,
+            // Long enough for any reply of a server that replies at all.
+            patience: Duration::from_secs(2),
+            start_limit: Duration::from_secs(60),
+        }
+    }
+
     /// A command that runs on this host; the process id is the program's own.
     pub(crate) fn command(&self, program: &str) -> Command {
-        let mut command = Command::new("ip");
+        let mut command = without_settings("ip");
         command.args(["netns", "exec", &self.name, program]);
         command
     }

@@ -1,104 +1,83 @@
 //! A Redis server on a host of its own, and groups of them.
 
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
-use std::time::Duration;
+use std::net::Ipv4Addr;
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
 
-use cfgserver_test_support::client::{Client, Value};
+use cfgserver_test_support::{self as support, Value};
 
 use crate::enclosure::FOLDER;
-use crate::moment::wait_for;
 use crate::network::Host;
-use crate::service::Service;
 
 pub(crate) const PORT: u16 = 6_379;
-const PATIENCE: Duration = Duration::from_secs(2);
-const STARTED: Duration = Duration::from_secs(60);
 
 /// One instance: its process may run or not; host and data stay.
 pub(crate) struct Redis {
+    redis: support::Redis,
     pub(crate) host: Host,
-    folder: PathBuf,
-    pub(crate) process: Service,
 }
 
 impl Redis {
     /// Starts an empty one; `options` are lines of its configuration.
     pub(crate) fn new(name: &str, ip: Ipv4Addr, options: &str) -> Self {
-        let folder = PathBuf::from(format!("{FOLDER}/{name}"));
-        fs::create_dir_all(&folder).unwrap();
-        // Written down, because CONFIG REWRITE and a restart go by the file.
-        let text = format!(
-            "port {PORT}\nbind {ip}\nprotected-mode no\ndir {}\nsave \"\"\nappendonly yes\nappendfsync everysec\n\
-             repl-diskless-sync-delay 0\nrepl-ping-replica-period 1\nrepl-timeout 10\n{options}",
-            folder.display()
-        );
-        fs::write(folder.join("redis.conf"), text).unwrap();
-        let mut redis = Self {
-            host: Host::new(name, ip),
-            folder,
-            process: Service::default(),
-        };
+        let host = Host::new(name, ip);
+        let options = ["protected-mode no", "appendfsync everysec", "repl-timeout 10", options];
+        let redis = support::Redis::at(host.site(), PORT, Path::new(FOLDER).join(name), &options);
+        let mut redis = Self { redis, host };
         redis.start();
         redis
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
-        (self.host.ip, PORT).into()
-    }
-
-    /// Starts it with the data and the configuration that it had, and waits until it answers.
+    /// Starts it on its host with the data and the configuration that it had, and waits until it answers.
     #[track_caller]
     pub(crate) fn start(&mut self) {
-        let mut command = self.host.command("redis-server");
-        command.arg(self.folder.join("redis.conf"));
-        self.process.start(&mut command, &self.folder.join("log"));
-        let what = format!("{} answers", self.host.name);
-        wait_for(&what, STARTED, || {
-            let answer = self.call(&["PING"])?;
-            // One that is out of its group refuses even that.
-            (answer == Value::Simple("PONG".to_owned()) || answer.text().starts_with("MASTERDOWN")).then_some(())
-        });
-    }
-
-    /// One request on a connection of its own; `None` when there is no answer.
-    pub(crate) fn call(&self, words: &[&str]) -> Option<Value> {
-        Client::reach(self.address(), PATIENCE).ok()?.try_call(words).ok()
+        // An instance that is out of its group refuses even PING.
+        self.redis.start_with(self.host.command("redis-server"), is_master_down);
     }
 
     /// Whether it is a primary, by its own word.
     pub(crate) fn is_primary(&self) -> bool {
-        self.replication().is_some_and(|text| text.contains("role:master\r\n"))
+        self.shows(&[("role", "master")])
     }
 
     /// Whether it is a replica of that host with its link up.
     pub(crate) fn follows(&self, primary: Ipv4Addr) -> bool {
-        self.replication().is_some_and(|text| {
-            text.contains("role:slave\r\n")
-                && text.contains(&format!("master_host:{primary}\r\n"))
-                && text.contains("master_link_status:up\r\n")
-        })
+        let host = primary.to_string();
+        self.shows(&[("role", "slave"), ("master_host", &host), ("master_link_status", "up")])
     }
 
     /// Whether it follows nothing and serves neither reads nor writes.
     pub(crate) fn is_detached(&self) -> bool {
-        let refuses = |text: &str| text.starts_with("MASTERDOWN");
-        self.replication()
-            .is_some_and(|text| text.contains("role:slave\r\n") && text.contains("master_port:0\r\n"))
-            && self
-                .call(&["GET", "probe"])
-                .is_some_and(|answer| refuses(answer.text()))
+        self.shows(&[("role", "slave"), ("master_port", "0")])
+            && self.try_call(&["GET", "probe"]).as_ref().is_some_and(is_master_down)
     }
 
     pub(crate) fn run_id(&self) -> Option<String> {
-        let info = self.call(&["INFO", "server"])?;
-        let id = info.text().lines().find_map(|line| line.strip_prefix("run_id:"))?;
-        Some(id.to_owned())
+        Some(self.try_call(&["INFO", "server"])?.info("run_id")?.to_owned())
     }
 
-    fn replication(&self) -> Option<String> {
-        Some(self.call(&["INFO", "replication"])?.text().to_owned())
+    /// Whether one reply to `INFO replication` has all these lines.
+    fn shows(&self, lines: &[(&str, &str)]) -> bool {
+        let reply = self.try_call(&["INFO", "replication"]);
+        reply.is_some_and(|reply| lines.iter().all(|(name, value)| reply.info(name) == Some(value)))
+    }
+}
+
+fn is_master_down(reply: &Value) -> bool {
+    reply.text().starts_with("MASTERDOWN")
+}
+
+impl Deref for Redis {
+    type Target = support::Redis;
+
+    fn deref(&self) -> &Self::Target {
+        &self.redis
+    }
+}
+
+impl DerefMut for Redis {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.redis
     }
 }
 

@@ -124,7 +124,7 @@ impl Scene {
     pub(crate) fn insist(&self, words: &[&str]) {
         wait_for(&format!("{words:?} is acknowledged"), FORMED, || {
             self.nodes.iter().find_map(|node| {
-                let answer = node.call(words)?;
+                let answer = node.try_call(words)?;
                 let text = answer.text();
                 let was_done = text.contains("Duplicate master") || text.contains("No such master");
                 (answer.is_ok() || was_done).then_some(())
@@ -142,12 +142,7 @@ impl Scene {
     pub(crate) fn leader(&mut self) -> usize {
         let known = crate::moment::within(Duration::from_secs(10), || {
             self.nodes.iter().find_map(|node| {
-                let answer = node.call(&["INFO", "raft"])?;
-                let line = answer
-                    .text()
-                    .lines()
-                    .find_map(|line| line.strip_prefix("raft_leader:"))?;
-                let id = line.parse::<u64>().ok()?;
+                let id: u64 = node.try_call(&["INFO", "raft"])?.info("raft_leader")?.parse().ok()?;
                 self.nodes.iter().position(|node| node.id == id)
             })
         });
@@ -171,7 +166,7 @@ impl Scene {
     pub(crate) fn primary(&self, group: usize) -> Place {
         let group_of = &self.groups[group];
         let told = self.nodes.iter().find_map(|node| {
-            let mut client = node.connect()?;
+            let mut client = node.connect().ok()?;
             let address = crate::writer::primary_of(&mut client, &group_of.name)?;
             let std::net::IpAddr::V4(ip) = address.ip() else {
                 return None;

@@ -37,13 +37,9 @@ const SETTINGS: [&str; 11] = [
 impl View {
     /// Asks a node; `None` when it does not answer everything.
     pub(crate) fn of(node: &Node, groups: &[String]) -> Option<Self> {
-        let mut client = node.connect()?;
+        let mut client = node.connect().ok()?;
         let info = client.try_call(&["INFO", "raft"]).ok()?;
-        let fact = |name: &str| {
-            let prefix = format!("{name}:");
-            let line = info.text().lines().find_map(|line| line.strip_prefix(&prefix));
-            line.unwrap_or_default().to_owned()
-        };
+        let fact = |name: &str| info.info(name).unwrap_or_default().to_owned();
         let masters = client.try_call(&["SENTINEL", "MASTERS"]).ok()?;
         let mut replicas = Vec::new();
         for group in groups {

@@ -109,7 +109,7 @@ pub(super) fn kill_leader_amid_switch(scene: &mut Scene) -> String {
     let group = scene.groups[primary.0].name.clone();
     scene.kill_redis(primary);
     let opened = within(Duration::from_secs(20), || {
-        let answer = scene.nodes[leader].call(&["SENTINEL", "MASTER", &group])?;
+        let answer = scene.nodes[leader].try_call(&["SENTINEL", "MASTER", &group])?;
         let flags = answer.field("flags")?.to_owned();
         let is_open = flags.contains("o_down") || flags.contains("failover");
         is_open.then_some(flags)

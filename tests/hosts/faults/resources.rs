@@ -21,7 +21,7 @@ fn disk_full(scene: &mut Scene, node: usize) -> String {
 
 /// Settings of a name of its own, a batch of them.
 fn write_much(node: &Node) -> Option<()> {
-    let mut client = node.connect()?;
+    let mut client = node.connect().ok()?;
     let name = "filler";
     let _ = client.try_call(&["SENTINEL", "MONITOR", name, "10.77.99.8", "7999", "100"]);
     let batch = 200;
@@ -93,7 +93,7 @@ pub(super) fn clock_back(scene: &mut Scene) -> String {
     scene.nodes[node].wait_ready();
     let id = scene.nodes[node].id;
     let leads = within(Duration::from_secs(20), || {
-        scene.nodes[node].call(&["CFG", "LEADER", "TRANSFER", &id.to_string()]);
+        scene.nodes[node].try_call(&["CFG", "LEADER", "TRANSFER", &id.to_string()]);
         (scene.leader() == node).then_some(())
     });
     if let Some(clock) = &scene.nodes[node].clock {

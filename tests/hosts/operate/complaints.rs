@@ -66,8 +66,8 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
 
 /// Without a password, a node refuses changes and large requests, however it came into the cluster.
 fn protection_complaint(node: &Node) -> Option<String> {
-    let change = node.call(&["SENTINEL", "REMOVE", "no-such-group"]);
-    let large = node.call(&["PING", &"x".repeat(20_000)]);
+    let change = node.try_call(&["SENTINEL", "REMOVE", "no-such-group"]);
+    let large = node.try_call(&["PING", &"x".repeat(20_000)]);
     let is_protected = change.as_ref().is_some_and(|reply| reply.text().starts_with("NOAUTH"))
         && large.is_some_and(|reply| reply.is_error());
     (!is_protected).then(|| format!("node {} is not protected: {change:?}", node.id))

@@ -101,7 +101,7 @@ impl Fleet {
         if has_joined {
             fleet.joined = Joined::start(&fleet.hosts, &fleet.programs);
         }
-        fleet.nodes.iter_mut().for_each(Node::wait_ready);
+        fleet.nodes.iter_mut().for_each(|node| node.wait_ready());
         // The nodes are protected, so the first user is made on the host of one.
         let data = fleet.nodes[0].disk.data().display().to_string();
         let words = [
@@ -314,7 +314,7 @@ impl Fleet {
     /// The primary of a group by the node that knows its last switch. One that is cut off, or was stopped, may name a former one.
     pub(crate) fn published(&self, group: &str) -> Option<SocketAddr> {
         let known = |node: &Node| {
-            let reply = node.call(&["SENTINEL", "MASTER", group])?;
+            let reply = node.try_call(&["SENTINEL", "MASTER", group])?;
             let address = SocketAddr::new(reply.field("ip")?.parse().ok()?, reply.field("port")?.parse().ok()?);
             Some((reply.field("config-epoch")?.parse::<u64>().ok()?, address))
         };
@@ -443,7 +443,7 @@ impl Fleet {
 }
 
 pub(crate) fn published_by(node: &Node, group: &str) -> Option<SocketAddr> {
-    crate::writer::primary_of(&mut node.connect()?, group)
+    crate::writer::primary_of(&mut node.connect().ok()?, group)
 }
 
 /// The network of the first zone in a region.

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use cfgserver_test_support::client::{Client, Value};
+use cfgserver_test_support::without_settings;
 
 use crate::enclosure::{BINARY, FOLDER};
 use crate::moment::ms;
@@ -78,12 +79,7 @@ impl Typed {
     }
 
     fn begin_alone(line: &[&str]) -> Self {
-        let mut command = Command::new("timeout");
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("CFGSERVER_") {
-                command.env_remove(name);
-            }
-        }
+        let mut command = without_settings("timeout");
         command
             .args([ENDED_AFTER_S, BINARY])
             .args(line)

@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::Service;
 use cfgserver_test_support::chance::Chance;
 use cfgserver_test_support::checkers::writes::Outcome;
 use cfgserver_test_support::client::{Client, Value};
@@ -20,7 +21,6 @@ use crate::crew::Stop;
 use crate::enclosure::{BINARY, FOLDER};
 use crate::moment::last;
 use crate::network::Host;
-use crate::service::Service;
 use crate::writer::{self, numbers_held};
 
 pub(crate) const NETWORK: u8 = 31;

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::Service;
 use cfgserver_test_support::checkers::writes::ip;
 use cfgserver_test_support::client::{Client, Value};
 
@@ -13,7 +14,6 @@ use super::releases::{Programs, Release};
 use crate::enclosure::FOLDER;
 use crate::moment::wait_for;
 use crate::network::Host;
-use crate::service::Service;
 use crate::wall_clock::WallClock;
 
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -255,9 +255,7 @@ impl Server {
 
     /// The value of a line of INFO.
     pub(crate) fn fact(&self, section: &str, name: &str) -> Option<String> {
-        let reply = self.call(&["INFO", section])?;
-        let line = reply.text().lines().find_map(|line| line.strip_prefix(name));
-        Some(line?.strip_prefix(':')?.trim().to_owned())
+        Some(self.call(&["INFO", section])?.info(name)?.trim().to_owned())
     }
 
     /// The instance, or the keeper, that it follows.

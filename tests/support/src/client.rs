@@ -45,6 +45,12 @@ impl Value {
         }
     }
 
+    /// The value of a line in a reply to INFO.
+    pub fn info(&self, name: &str) -> Option<&str> {
+        let mut lines = self.text().lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+
     /// The value of a field, in a map or in a flat array of pairs.
     pub fn field(&self, name: &str) -> Option<&str> {
         let found = match self {

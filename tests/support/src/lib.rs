@@ -27,6 +27,8 @@ pub mod process;
 pub mod proxies;
 mod redis;
 pub mod repository;
+mod service;
+mod site;
 mod subscriber;
 mod timing;
 
@@ -44,6 +46,8 @@ pub use node::{Node, NodeOptions, cfgserver, program, shown, without_settings};
 pub use ports::reserved_port;
 pub use process::Process;
 pub use redis::{Redis, SENTINEL_PERMISSIONS, release};
+pub use service::Service;
+pub use site::Site;
 pub use subscriber::{Heard, Subscriber};
 pub use timing::bench_limit;
 

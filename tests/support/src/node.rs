@@ -1,6 +1,7 @@
 //! A cfgserver node as a real process.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 use std::sync::Mutex;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use super::{Client, Lab, Process, SOON, Value, wait_until};
+use super::{Client, Lab, SOON, Service, Site, Value, wait_until};
 
 /// How to start a node. The listen address and the data directory follow from the port.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +24,7 @@ pub struct NodeOptions {
 pub struct Node {
     pub id: u64,
     pub port: u16,
+    site: Site,
     words: Vec<String>,
     /// The option with its address.
     listen: &'static str,
@@ -33,7 +35,7 @@ pub struct Node {
     pub folder: PathBuf,
     log: PathBuf,
     stop_file: PathBuf,
-    process: Option<Process>,
+    pub process: Service,
     /// User and password with which the test connects.
     login: Mutex<Option<[String; 2]>>,
 }
@@ -54,27 +56,44 @@ impl Node {
 
     /// A node that is not started yet.
     pub fn new(world: &Lab, options: NodeOptions) -> Self {
-        let name = format!("node-{}-{}", options.id, options.port);
-        let log = world.folder().join(format!("{name}.log"));
+        let folder = world.folder().join(format!("node-{}-{}", options.id, options.port));
+        let log = folder.with_extension("log");
         world.watch_log(&log);
+        Self::at(Site::LOOPBACK, options, folder, log)
+    }
+
+    /// A node outside a [`Lab`] that is not started yet. `folder` is its data directory.
+    pub fn at(site: Site, options: NodeOptions, folder: PathBuf, log: PathBuf) -> Self {
         Self {
             id: options.id,
             port: options.port,
+            site,
             words: options.words,
             listen: "--listen",
             program: program(),
             open_files: None,
-            folder: world.folder().join(&name),
-            stop_file: world.folder().join(format!("{name}.stop")),
+            folder,
+            stop_file: log.with_extension("stop"),
             log,
-            process: None,
+            process: Service::default(),
             login: Mutex::default(),
         }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        (self.site.ip, self.port).into()
     }
 
     /// Adds to the command line of every later start.
     pub fn add_words(&mut self, words: &[&str]) {
         self.words.extend(words.iter().map(|word| (*word).to_owned()));
+    }
+
+    /// Removes an option and its value from the command line of every later start.
+    pub fn remove_option(&mut self, flag: &str) {
+        if let Some(at) = self.words.iter().position(|word| word == flag) {
+            self.words.drain(at..at + 2);
+        }
     }
 
     /// Every later start runs another program, such as an earlier release.
@@ -84,9 +103,10 @@ impl Node {
 
     /// Every later start is at another port.
     pub fn move_to(&mut self, port: u16) {
-        let (from, to) = (self.port.to_string(), port.to_string());
-        self.words.iter_mut().for_each(|word| *word = word.replace(&from, &to));
+        let from = self.address().to_string();
         self.port = port;
+        let to = self.address().to_string();
+        self.words.iter_mut().for_each(|word| *word = word.replace(&from, &to));
     }
 
     /// From the next start on, clients must speak TLS.
@@ -101,7 +121,7 @@ impl Node {
 
     /// Puts another soft limit of open files in force while it runs; the one before.
     pub fn set_open_files(&self, limit: u64) -> u64 {
-        let id = i32::try_from(self.process.as_ref().expect("it runs").id()).unwrap();
+        let id = i32::try_from(self.process.id().expect("it runs")).unwrap();
         let new = Rlimit {
             current: Some(limit),
             // Its own as well: it has inherited it.
@@ -113,7 +133,7 @@ impl Node {
 
     /// Files that are open now.
     pub fn files_open(&self) -> usize {
-        let id = self.process.as_ref().expect("it runs").id();
+        let id = self.process.id().expect("it runs");
         std::fs::read_dir(format!("/proc/{id}/fd")).unwrap().count()
     }
 
@@ -135,32 +155,42 @@ impl Node {
         if !self.words.iter().any(|word| word == "--log-level") {
             command.env("CFGSERVER_LOG_LEVEL", "debug");
         }
+        command.env("CFGSERVER_STOP_FILE", &self.stop_file);
+        self.add_arguments(&mut command);
         command
+    }
+
+    fn add_arguments(&self, program: &mut Command) {
+        program
             .arg("serve")
             .args(["--node-id", &self.id.to_string()])
-            .args([self.listen, &format!("127.0.0.1:{}", self.port)])
+            .args([self.listen, &self.address().to_string()])
             .args(["--data-dir", &self.folder.to_string_lossy()])
-            .args(&self.words)
-            .env("CFGSERVER_STOP_FILE", &self.stop_file);
-        command
+            .args(&self.words);
     }
 
     /// Starts the process; does not wait for it.
     #[track_caller]
     pub fn start(&mut self) {
         assert!(!self.is_running(), "node {} still runs", self.id);
-        self.process = Some(Process::start(&mut self.command(), &self.log));
+        self.process.start(&mut self.command(), &self.log);
+    }
+
+    /// Starts the process with a command that runs cfgserver and has no arguments for it yet; does not wait.
+    pub fn start_with(&mut self, mut program: Command) {
+        self.add_arguments(&mut program);
+        self.process.start(&mut program, &self.log);
     }
 
     /// Waits until the node answers lookups.
     #[track_caller]
     pub fn wait_ready(&mut self) {
-        wait_until(&format!("node {} answers", self.id), SOON, || {
-            let log = self.log_text();
-            let end = &log[log.len().saturating_sub(1000)..];
-            assert!(self.is_running(), "node {} ended:\n{end}", self.id);
-            let answer = self.try_call(&["SENTINEL", "MASTERS"]);
-            answer.is_some_and(|answer| matches!(answer, Value::Array(_)))
+        wait_until(&format!("node {} answers", self.id), self.site.start_limit, || {
+            if !self.is_running() {
+                let log = self.log_text();
+                panic!("node {} ended:\n{}", self.id, &log[log.len().saturating_sub(1000)..]);
+            }
+            matches!(self.try_call(&["SENTINEL", "MASTERS"]), Some(Value::Array(_)))
         });
     }
 
@@ -169,8 +199,8 @@ impl Node {
         *self.login.lock().unwrap() = Some([user, password].map(str::to_owned));
     }
 
-    fn connect(&self) -> io::Result<Client> {
-        let mut client = Client::connect(self.port)?;
+    pub fn connect(&self) -> io::Result<Client> {
+        let mut client = self.site.connect(self.port)?;
         if let Some([user, password]) = &*self.login.lock().unwrap() {
             client.try_call(&["AUTH", user, password])?;
         }
@@ -182,7 +212,7 @@ impl Node {
     pub fn apply_fleet(&self, text: &str) {
         let file = self.folder.with_extension("fleet.toml");
         std::fs::write(&file, text).unwrap();
-        let address = format!("127.0.0.1:{}", self.port);
+        let address = self.address().to_string();
         let applied = cfgserver()
             .args(["apply", "--yes", "--node", &address])
             .arg(&file)
@@ -210,12 +240,8 @@ impl Node {
 
     /// A line of the node's INFO; empty when it does not answer or has no such line.
     pub fn info(&self, name: &str) -> String {
-        let Some(answer) = self.try_call(&["INFO", "everything"]) else {
-            return String::new();
-        };
-        let prefix = format!("{name}:");
-        let line = answer.text().lines().find_map(|line| line.strip_prefix(&prefix));
-        line.unwrap_or_default().to_owned()
+        let answer = self.try_call(&["INFO", "everything"]).unwrap_or(Value::Null);
+        answer.info(name).unwrap_or_default().to_owned()
     }
 
     /// The port that this node tells for a group; 0 when it knows none.
@@ -226,34 +252,34 @@ impl Node {
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| process.ended().is_none())
+        self.process.is_running()
     }
 
     /// `kill -9`.
     #[track_caller]
     pub fn kill(&mut self) {
-        self.process.take().expect("it runs").kill();
+        self.process.0.take().expect("it runs").kill();
     }
 
     /// SIGTERM; answers how it ended and how long that took.
     #[track_caller]
     pub fn terminate(&mut self) -> (ExitStatus, Duration) {
-        self.process.take().expect("it runs").terminate(SOON)
+        self.process.0.take().expect("it runs").terminate(SOON)
     }
 
     /// Waits for the process to end by itself.
     #[track_caller]
     pub fn wait_ended(&mut self, limit: Duration) -> ExitStatus {
         let what = format!("node {} ends", self.id);
-        self.process.take().expect("it was started").wait(&what, limit)
+        self.process.0.take().expect("it was started").wait(&what, limit)
     }
 
     pub fn freeze(&mut self) {
-        self.process.as_mut().expect("it runs").freeze();
+        self.process.0.as_mut().expect("it runs").freeze();
     }
 
     pub fn thaw(&mut self) {
-        self.process.as_mut().expect("it runs").thaw();
+        self.process.0.as_mut().expect("it runs").thaw();
     }
 
     /// Makes the running node abort when it comes to the stop point of that name.
@@ -263,6 +289,10 @@ impl Node {
 
     pub fn disarm(&self) {
         let _ = std::fs::remove_file(&self.stop_file);
+    }
+
+    pub fn log(&self) -> &Path {
+        &self.log
     }
 
     /// Everything that the node logged, over all its starts.
@@ -294,7 +324,7 @@ impl Node {
     }
 
     fn proc_folder(&self) -> PathBuf {
-        format!("/proc/{}", self.process.as_ref().expect("it runs").id()).into()
+        format!("/proc/{}", self.process.id().expect("it runs")).into()
     }
 
     pub fn folder(&self) -> &Path {

@@ -1,11 +1,12 @@
 //! A real redis-server.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 use std::{fs, io};
 
-use super::{Client, Lab, Process, SOON, Value, skip, wait_until};
+use super::{Client, Lab, Service, Site, Value, skip, wait_until};
 
 /// The permissions that the Redis documentation names for the user of a Sentinel.
 pub const SENTINEL_PERMISSIONS: &str = "allchannels +multi +slaveof +ping +exec +subscribe +config|rewrite +role +publish +info \
@@ -25,12 +26,13 @@ pub fn release(word: &str) -> Option<PathBuf> {
     Some(String::from_utf8_lossy(&output.stdout).trim().into())
 }
 
-/// One redis-server on loopback with its own folder. Its port is its name.
+/// One redis-server with its own folder. In a [`Lab`] it is on loopback, and its port is its name.
 pub struct Redis {
     pub port: u16,
+    site: Site,
     program: PathBuf,
     folder: PathBuf,
-    process: Option<Process>,
+    pub process: Service,
     /// Empty for none.
     password: Mutex<String>,
 }
@@ -45,38 +47,55 @@ impl Redis {
     pub fn start_program(world: &Lab, program: &Path, options: &[&str]) -> Self {
         let port = world.port();
         let folder = world.folder().join(format!("redis-{port}"));
+        let mut redis = Self::at(Site::LOOPBACK, port, folder, options);
+        redis.program = program.to_owned();
+        redis.restart();
+        redis
+    }
+
+    /// An empty one outside a [`Lab`] that is not started yet. `options` override the default configuration.
+    pub fn at(site: Site, port: u16, folder: PathBuf, options: &[&str]) -> Self {
         fs::create_dir_all(&folder).unwrap();
-        let file = folder.join("redis.conf");
         // Written down, because CONFIG REWRITE and a restart go by the file.
         let text = format!(
-            "port {port}\nbind 127.0.0.1\ndir {}\nsave \"\"\nappendonly yes\nappendfsync always\n\
+            "port {port}\nbind {}\ndir {}\nsave \"\"\nappendonly yes\nappendfsync always\n\
              repl-diskless-sync-delay 0\nrepl-ping-replica-period 1\n{}\n",
+            site.ip,
             folder.display(),
             options.join("\n")
         );
-        fs::write(&file, text).unwrap();
-        let mut redis = Self {
+        fs::write(folder.join("redis.conf"), text).unwrap();
+        Self {
             port,
-            program: program.to_owned(),
+            site,
+            program: "redis-server".into(),
             folder,
-            process: None,
+            process: Service::default(),
             password: Mutex::default(),
-        };
-        redis.restart();
-        redis
+        }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        (self.site.ip, self.port).into()
     }
 
     /// Starts it again on the same port, with the data and the configuration that it had.
     #[track_caller]
     pub fn restart(&mut self) {
-        assert!(self.process.is_none(), "redis {} still runs", self.port);
-        let mut command = Command::new(&self.program);
-        command.arg(self.folder.join("redis.conf")).current_dir(&self.folder);
-        self.process = Some(Process::start(&mut command, &self.folder.join("log")));
-        wait_until(&format!("redis {} answers", self.port), SOON, || {
-            assert!(self.is_running(), "redis {} ended at once", self.port);
-            let answer = self.client().and_then(|mut client| client.try_call(&["PING"]));
-            answer.is_ok_and(|answer| answer == Value::Simple("PONG".to_owned()))
+        assert!(self.process.id().is_none(), "redis {} still runs", self.port);
+        self.start_with(Command::new(&self.program), |_| false);
+    }
+
+    /// Starts it with a command that runs redis-server, and waits until PING gets PONG or an expected error.
+    #[track_caller]
+    pub fn start_with(&mut self, mut program: Command, is_expected: fn(&Value) -> bool) {
+        program.arg(self.folder.join("redis.conf")).current_dir(&self.folder);
+        self.process.start(&mut program, &self.folder.join("log"));
+        let address = self.address();
+        wait_until(&format!("redis {address} answers"), self.site.start_limit, || {
+            assert!(self.is_running(), "redis {address} ended at once");
+            let answer = self.try_call(&["PING"]);
+            answer.is_some_and(|answer| answer == Value::Simple("PONG".to_owned()) || is_expected(&answer))
         });
     }
 
@@ -115,21 +134,21 @@ impl Redis {
     /// `kill -9`.
     #[track_caller]
     pub fn kill(&mut self) {
-        self.process.take().expect("it runs").kill();
+        self.process.0.take().expect("it runs").kill();
     }
 
     /// SIGSTOP: it hangs with its connections open.
     pub fn freeze(&mut self) {
-        self.process.as_mut().expect("it runs").freeze();
+        self.process.0.as_mut().expect("it runs").freeze();
     }
 
     /// SIGCONT.
     pub fn thaw(&mut self) {
-        self.process.as_mut().expect("it runs").thaw();
+        self.process.0.as_mut().expect("it runs").thaw();
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| process.ended().is_none())
+        self.process.is_running()
     }
 
     /// Where its data and its configuration are.
@@ -139,7 +158,7 @@ impl Redis {
 
     /// A connection that is logged in.
     pub fn client(&self) -> io::Result<Client> {
-        let mut client = Client::connect(self.port)?;
+        let mut client = self.site.connect(self.port)?;
         let password = self.password.lock().unwrap().clone();
         if !password.is_empty() {
             client.try_call(&["AUTH", &password])?;
@@ -167,15 +186,15 @@ impl Redis {
         self.client().unwrap().call(words)
     }
 
+    /// One request; `None` when there is no answer.
+    pub fn try_call(&self, words: &[&str]) -> Option<Value> {
+        self.client().and_then(|mut client| client.try_call(words)).ok()
+    }
+
     /// A line of its INFO; empty when it does not answer or has no such line.
     pub fn info(&self, name: &str) -> String {
-        let answer = self.client().and_then(|mut client| client.try_call(&["INFO"]));
-        let Ok(answer) = answer else {
-            return String::new();
-        };
-        let prefix = format!("{name}:");
-        let line = answer.text().lines().find_map(|line| line.strip_prefix(&prefix));
-        line.unwrap_or_default().to_owned()
+        let answer = self.try_call(&["INFO"]).unwrap_or(Value::Null);
+        answer.info(name).unwrap_or_default().to_owned()
     }
 
     /// Whether it is a replica of that port with its link up.

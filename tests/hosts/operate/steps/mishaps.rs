@@ -35,12 +35,8 @@ pub(super) fn strike(run: &mut Run) {
 
 pub(super) fn leader(run: &Run) -> usize {
     let id = run.fleet.nodes.iter().find_map(|node| {
-        let reply = node.call(&["INFO", "raft"])?;
-        let line = reply
-            .text()
-            .lines()
-            .find_map(|line| line.strip_prefix("raft_leader:"))?;
-        line.parse::<u64>().ok()
+        let reply = node.try_call(&["INFO", "raft"])?;
+        reply.info("raft_leader")?.parse::<u64>().ok()
     });
     run.fleet.nodes.iter().position(|node| Some(node.id) == id).unwrap_or(0)
 }

@@ -15,7 +15,7 @@ const READY: Duration = Duration::from_secs(60);
 fn ready(run: &Run, node: usize) -> bool {
     let node = &run.fleet.nodes[node];
     let is_ready = || {
-        let reply = node.call(&["INFO", "raft"])?;
+        let reply = node.try_call(&["INFO", "raft"])?;
         reply.text().contains("raft_ready:1").then_some(())
     };
     within(READY, is_ready).is_some()

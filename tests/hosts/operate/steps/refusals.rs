@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::applies::plan_and_apply;
 use crate::moment::{ms, within};
-use crate::node::Node;
 use crate::operate::clients::look;
 use crate::operate::design::has_writer;
 use crate::operate::run::Run;
@@ -31,7 +30,7 @@ fn expect_reason(run: &mut Run, group: usize, primary: SocketAddr, request: &[&s
     }
     let began = ms();
     // Some of them may be lost at the moment.
-    let mut nodes: Vec<SocketAddr> = run.fleet.nodes.iter().map(Node::address).collect();
+    let mut nodes: Vec<SocketAddr> = run.fleet.nodes.iter().map(|node| node.address()).collect();
     let first = run.chance.index(nodes.len());
     nodes.rotate_left(first);
     // One that is cut off says that it does not know.

@@ -57,9 +57,7 @@ fn forgive_late_nodes(run: &mut Run, (group, member): (usize, usize), saved_at: 
     let one = &run.fleet.groups[group];
     let process = one.members[member].fact("server", "run_id");
     let is_seen = |node: &Node| {
-        let known = node
-            .connect()
-            .and_then(|mut client| client.try_call(&["SENTINEL", "MASTER", &one.name]).ok());
+        let known = node.try_call(&["SENTINEL", "MASTER", &one.name]);
         let fields: Vec<&str> = known.iter().flat_map(Value::items).map(Value::text).collect();
         let field = |name: &str| fields.chunks(2).find(|field| field[0] == name).map(|field| field[1]);
         // Another one is the primary already, or the node is away.
@@ -223,7 +221,7 @@ pub(super) fn power_cut(run: &mut Run) {
         .chain(&mut run.fleet.joined.servers)
         .for_each(|member| member.process.kill());
     run.fleet.nodes.iter_mut().for_each(Node::start);
-    run.fleet.nodes.iter_mut().for_each(Node::wait_ready);
+    run.fleet.nodes.iter_mut().for_each(|node| node.wait_ready());
     run.meanwhile();
     let mut hosts = run.fleet.hosts.clone();
     while !hosts.is_empty() {
