@@ -8,21 +8,32 @@ import json
 import re
 import subprocess
 import sys
+from pathlib import Path
 from typing import Iterable
 
 FOLDERS = ("core", "tools", "proxies", "redis_cluster", "regions", "containers")  # of tests/it
 BINARIES = ("clients", "hosts", "sim")
 SUITES = frozenset(FOLDERS + BINARIES)
 
-# The suites that a path affects, beside the tests of its crate and that crate's dependants. Every pattern that matches counts, and a
+
+def users_of(folder: str) -> set[str]:
+    """Returns the folders of tests/it that import fixtures from this one."""
+    sources = {other: Path("tests/it", other).rglob("*.rs") for other in FOLDERS}
+    return {other for other, files in sources.items() if any(f"crate::{folder}::" in file.read_text() for file in files)}
+
+
+# The suites, or modules of tests/it, that a path affects, beside the tests of its crate and that crate's dependants. Every pattern that matches counts, and a
 # path that matches none affects everything.
 AFFECTS = {
-    r"src/agent/": {"proxies"},
+    r"src/agent/": {"proxies", "regions::local_reads", "core::coordinated_real::drained"},
     r"src/keeper/": {"regions"},
     r"src/relay/": {"regions", "sim"},
     r"src/supervisor/": {"containers"},
     r"src/fake-fleet/": {"core"},
     r"src/ctl/": {"tools"},
+    r"src/ctl/src/changes": {"core::coordinated_real::(by_command|drained)"},
+    r"src/ctl/src/changes(\.rs|/(run|options))": {"proxies", "redis_cluster", "regions"},
+    r"src/ctl/src/lost": {"core::lost_writes", "regions"},
     r"src/ctl/.*redis_cluster": {"redis_cluster"},
     r"src/ctl/.*(region|joined)": {"regions"},
     r"src/ctl/.*(prox|pools|split|drain)": {"proxies"},
@@ -31,12 +42,14 @@ AFFECTS = {
     r"tests/hosts/": {"hosts"},
     r"tests/clients/": {"clients", "regions"},
     r"(docs/|README\.md$)": {"tools", "core", "hosts"},
-    **{rf"tests/it/{folder}[/.]": {folder} for folder in FOLDERS},
+    r"docs/operations/ansible\.md": {"clients"},
+    r"docs/internals/testing\.md": {"sim"},
+    **{rf"tests/it/{folder}[/.]": {folder} | users_of(folder) for folder in FOLDERS},
 }
 # Crates whose tests compare the manual with the code.
-READ_THE_MANUAL = {"cfgserver-api", "cfgserver-cli", "cfgserver-ctl", "cfgserver-node"}
+READ_THE_MANUAL = {"cfgserver-api", "cfgserver-cli", "cfgserver-ctl", "cfgserver-model", "cfgserver-node"}
 # These hold for every part of the program.
-ALWAYS = "binary_id(cfgserver::it) & test(/^tools::(interface|log_fields|released_state|sources|tables)::/)"
+ALWAYS = {"tools::(interface|leaks|log_fields|logins|other_servers|released_state|sources|tables)", "core::fuzzed::the_corpus"}
 
 
 def dependants() -> dict[str, set[str]]:
@@ -77,11 +90,10 @@ def main() -> None:
             crates |= READ_THE_MANUAL
     # The tests of these two are the suites.
     selectable = set(above) - {"cfgserver", "cfgserver-sim"}
-    terms = [ALWAYS]
-    terms += [f"package(={crate})" for crate in sorted(crates & selectable)]
-    terms += [f"binary_id(cfgserver::it) & test(/^{folder}::/)" for folder in FOLDERS if folder in suites]
+    terms = [f"package(={crate})" for crate in sorted(crates & selectable)]
+    terms += [f"binary_id(cfgserver::it) & test(/^{module}/)" for module in sorted(ALWAYS | (suites - set(BINARIES)))]
     terms += [f"binary(={binary})" for binary in BINARIES if binary in suites]
-    for what, names in [("suites", SUITES - suites), ("crates", selectable - crates)]:
+    for what, names in [("whole suites", SUITES - suites), ("crates", selectable - crates)]:
         left_out = ", ".join(sorted(name.removeprefix("cfgserver-") for name in names))
         print(f"{what} left out: {left_out or 'none'}", file=sys.stderr)
     print(" | ".join(f"({term})" for term in terms))

@@ -1,7 +1,7 @@
 //! Failure detection and failover planning for one group.
 //!
 //! - [`probing`]: schedules probes of an instance and interprets its replies
-//! - [`detection`]: the per-instance failure detector, the INFO parser, and the leader's vote table
+//! - [`detection`]: the per-instance failure detector and the leader's vote table
 //! - [`planner`]: derives the next log entries and orders from a group's replicated and observed
 //!   state
 //!

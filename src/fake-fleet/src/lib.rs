@@ -7,7 +7,7 @@
 //!
 //! For capacity planning and benchmarks. The instances support what monitors use (PING, INFO, ROLE, replication links,
 //! SLAVEOF, MULTI, CLIENT, CLUSTER, hello messages of Sentinels) as Redis 7 does, and a replication stream of PINGs. They have no keys to
-//! read or write.
+//! read or write. The crate must not know the nodes: it replies to any monitor alike.
 
 mod answer;
 mod cluster;

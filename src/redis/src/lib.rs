@@ -6,7 +6,7 @@
 //! StreamLink    the replication stream of an instance; BacklogLink reads it from a given offset
 //! ```
 //!
-//! This crate knows nothing of groups, orders or the replicated state.
+//! Of a group, this crate knows only how to log in to its instances. It knows nothing of orders or the replicated state.
 
 mod error;
 mod line_filter;

@@ -132,7 +132,7 @@ class Scene:
     def wait_ready(self, region, seconds=60):
         """Waits until a region could take all groups over."""
         count = len(self.names)
-        line = f"{region} can take over {count} of {count} groups"
+        line = f"{region} can take over {count} of {count} group"
         wait_until(line, seconds, lambda: line in self.cli(region, "region") or time.sleep(0.2))
 
     def wait_moved(self, region, seconds=60):

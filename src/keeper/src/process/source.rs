@@ -138,7 +138,7 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
 /// full resync. Groups of joined pools may have no replica.
 async fn begin_backlog(target: &InstanceTarget) {
     if let Ok(mut link) = Link::connect(target, REPLY_TIMEOUT).await {
-        // With `capa eof` the primary waits for more replicas before it forks, and this connection closes first.
+        // Announce `capa eof` to avoid a fork: the primary delays a diskless sync, and this connection closes before it starts.
         _ = link.call(&[request(["REPLCONF", "capa", "eof"])], REPLY_TIMEOUT).await;
         // Do not pipeline PSYNC: Redis rejects it while a reply is pending.
         _ = link.call(&[request(["PSYNC", "?", "-1"])], RETRY).await;

@@ -17,7 +17,7 @@ pub(super) fn is_restricted(session: &Session, shared: &ServerState) -> bool {
         Some(AuthState::Required) => true,
         Some(AuthState::Unsettled) if !shared.board.state().users().default_user().is_open() => true,
         Some(_) => session.is_untrusted_remote() && shared.board.status().protected,
-        // The port for Sentinel-aware proxies is always read-only.
+        // Sessions on the port for Sentinel-aware proxies cannot log in, so restrict them whether or not the node is protected.
         None => session.is_untrusted_remote(),
     }
 }

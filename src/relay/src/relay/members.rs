@@ -133,7 +133,7 @@ impl Relay {
         {
             return self.unsettled.on_members_copied(key, Some(names), end);
         }
-        // Apply an in-flight removal by score to the copied members here: a replay would also hit other members.
+        // Leave out copied members that an in-flight removal by score deletes. Replaying it would also delete members outside this copy.
         let is_swept = |its: &MemberValue| {
             kind == MemberType::SortedSet
                 && flying.is_some_and(|writes| writes.may_remove_score(Score::parse(&its.value), since))

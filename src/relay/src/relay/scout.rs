@@ -132,7 +132,7 @@ impl Relay {
         self.now_ms = now_ms;
         let mark = unit.mark().map(|mark| (mark.stamp, mark.applied, mark.filling));
         self.look_through(&unit);
-        // Backdate the write by the lag at the last note: a reader that was behind a moment ago still is.
+        // Estimate when the write happened: subtract the last measured lag, less the time since. A delayed write would look new.
         let (lag_ms, seen_ms) = self.scout_lag;
         let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
         let ClassifiedUnit {

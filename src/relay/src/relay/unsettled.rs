@@ -284,7 +284,7 @@ impl UnsettledKeys {
         self.unfilled.remove(&key);
         self.repairs.remove(&key);
         self.ordered.remove(&key);
-        // Drop a small key's big-copy attempts now: while both sides write the key, it may never be settled.
+        // Reset the attempts unless the key is copied as a big one: a key that both sides keep writing never settles to reset them.
         if self.big.remove(&key).is_none() {
             self.tries.remove(&key);
         }

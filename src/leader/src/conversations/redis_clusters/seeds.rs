@@ -83,7 +83,7 @@ async fn ask_seeds_of(
     let mut cluster = RedisCluster {
         name: name.clone(),
         version: 0,
-        // Between equal claims to a spare the most recently changed Redis Cluster wins, which will be this one.
+        // This record will be the newest once committed, and the most recently changed Redis Cluster wins a contested spare.
         changed: Revision::MAX,
         nodes: BTreeMap::new(),
         config: wanted,
