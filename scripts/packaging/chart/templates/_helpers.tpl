@@ -1,103 +1,139 @@
+{{/*
+"helm upgrade --reuse-values" leaves out the defaults of every value that the installed chart did not have. So a missing value must
+render like its default in values.yaml, which scripts/lib/chart checks.
+
+Most templates take a "part": a dict with the root context ("root"), the result of cfgserver.names ("names"), and for pods and their
+objects the component's name ("component") and its values ("values").
+*/}}
+
+{{/* Returns the names of the release as JSON. */}}
+{{- define "cfgserver.names" -}}
+{{- $release := .Release.Name }}
+{{- $isSubchart := contains "/charts/" .Template.BasePath }}
+{{- $app := .Values.nameOverride | default (ternary .Chart.Name "cfgserver" $isSubchart) }}
+{{- $full := .Values.fullnameOverride | default (ternary (printf "%s-%s" $release $app) $release (or $isSubchart (not (empty .Values.nameOverride)))) }}
+{{- if ne $full $release }}
+  {{- /* An installation that is named after the release alone keeps its names: new ones would leave its volumes behind. */}}
+  {{- $isRunning := false }}
+  {{- range prepend (.Values.groups | default list) (dict "name" "nodes") }}
+    {{- $found := lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-%s" $release .name) }}
+    {{- $selector := dig "spec" "selector" "matchLabels" dict $found }}
+    {{- if and (eq (get $selector "app.kubernetes.io/name") "cfgserver") (include "cfgserver.isOwn" (list $ $found)) }}
+      {{- $isRunning = true }}
+    {{- end }}
+  {{- end }}
+  {{- if or .Values.fullnameOverride .Values.nameOverride }}
+    {{- if $isRunning }}
+      {{- fail (printf "the installed objects are named %s-*, and renaming them to %s-* would leave their volumes behind: unset nameOverride and fullnameOverride" $release $full) }}
+    {{- end }}
+  {{- else }}
+    {{- $kept := lookup "v1" "Secret" .Release.Namespace $release }}
+    {{- if or $isRunning (and (dig "data" "cluster-secret" "" $kept) (include "cfgserver.isOwn" (list . $kept))) }}
+      {{- $full = $release }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if and (eq $full $release) (not .Values.nameOverride) }}
+  {{- $app = "cfgserver" }}
+{{- end }}
+{{- $domain := printf "%s.svc.%s" .Release.Namespace .Values.clusterDomain }}
+{{- toJson (dict "full" $full "app" $app "nodes" (printf "%s-nodes" $full) "secret" (.Values.auth.existingSecret | default $full) "domain" $domain) }}
+{{- end }}
+
+{{/* Takes the root context and an installed object. Empty if another alias of the chart has made the object. */}}
+{{- define "cfgserver.isOwn" -}}
+{{- $chart := dig "metadata" "labels" "helm.sh/chart" "" (last .) }}
+{{- if or (not $chart) (regexMatch (printf "^%s-[0-9]+\\.[0-9]" (first .).Chart.Name) $chart) }}true{{ end }}
+{{- end }}
+
+{{/* The name of a part's StatefulSet. Kubernetes appends 11 characters to it in a label of at most 63. */}}
+{{- define "cfgserver.name" -}}
+{{- $name := printf "%s-%s" .names.full .component }}
+{{- if gt (len $name) 52 }}
+  {{- fail (printf "the name %s has more than 52 characters: shorten the release or the group, or set fullnameOverride" $name) }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
+{{/* Takes a switch that is on by default. Empty if it is off. */}}
+{{- define "cfgserver.isOn" -}}
+{{- if ne (toString .) "false" }}true{{ end }}
+{{- end }}
+
+{{/* Takes defaults and a map of the user's. Returns them merged, without nulls and "enabled"; nothing if "enabled" is false. */}}
+{{- define "cfgserver.merged" -}}
+{{- $merged := mergeOverwrite (deepCopy (first .)) (deepCopy (last . | default dict)) }}
+{{- range $key, $value := $merged }}
+  {{- if kindIs "invalid" $value }}{{ $_ := unset $merged $key }}{{ end }}
+{{- end }}
+{{- if include "cfgserver.isOn" $merged.enabled }}{{ toYaml (omit $merged "enabled") }}{{ end }}
+{{- end }}
+
+{{/* Takes maps of labels or annotations, of which the later ones win. Kubernetes refuses values that are not strings. */}}
+{{- define "cfgserver.strings" -}}
+{{- $strings := dict }}
+{{- range . }}
+  {{- range $key, $value := . }}
+    {{- if not (kindIs "invalid" $value) }}{{ $_ := set $strings $key (ternary (toString $value) (toJson $value) (kindIs "string" $value)) }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- if $strings }}{{ toYaml $strings }}{{ end }}
+{{- end }}
+
+{{/* Takes a map of fields, and returns those that are not empty. */}}
+{{- define "cfgserver.given" -}}
+{{- $given := dict }}
+{{- range $key, $value := . }}
+  {{- if $value }}{{ $_ := set $given $key $value }}{{ end }}
+{{- end }}
+{{- if $given }}{{ toYaml $given }}{{ end }}
+{{- end }}
+
+{{/* The labels that select a part's pods. They cannot change in an installed StatefulSet. */}}
+{{- define "cfgserver.selector" -}}
+app.kubernetes.io/name: {{ .names.app | quote }}
+app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
+{{- with .component }}
+app.kubernetes.io/component: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a part, and a dict with the object's "name", and optionally its "namespace", "labels" and "annotations". */}}
+{{- define "cfgserver.metadata" -}}
+{{- $root := (first .).root }}
+{{- $object := last . }}
+{{- $standard := dict "app.kubernetes.io/version" $root.Chart.AppVersion "app.kubernetes.io/managed-by" $root.Release.Service
+      "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_") }}
+{{- $selector := include "cfgserver.selector" (first .) | fromYaml -}}
+metadata:
+  name: {{ quote $object.name }}
+  namespace: {{ $object.namespace | default $root.Release.Namespace | quote }}
+  labels: {{- include "cfgserver.strings" (list $standard $root.Values.commonLabels $object.labels $selector) | nindent 4 }}
+  {{- with include "cfgserver.strings" (list $root.Values.commonAnnotations $object.annotations) }}
+  annotations: {{- . | nindent 4 }}
+  {{- end }}
+{{- end }}
+
 {{- define "cfgserver.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-{{- end }}
-
-{{- define "cfgserver.secret" -}}
-{{ .Values.auth.existingSecret | default .Release.Name }}
-{{- end }}
-
-{{- define "cfgserver.domain" -}}
-{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
-{{- end }}
-
-{{/* The labels of the pods of a component. Takes the root context and the component's name. */}}
-{{- define "cfgserver.labels" -}}
-app.kubernetes.io/name: cfgserver
-app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
-app.kubernetes.io/component: {{ last . | quote }}
-{{- end }}
-
-{{/* What all pods have in common. Takes the root context, the component's name and its user id. */}}
-{{- define "cfgserver.pod" -}}
-# Service link variables (CFGSERVER_*) would be mistaken for options.
-enableServiceLinks: false
-automountServiceAccountToken: false
-imagePullSecrets: {{ toJson (first .).Values.imagePullSecrets }}
-securityContext:
-  runAsNonRoot: true
-  runAsUser: {{ last . }}
-  runAsGroup: {{ last . }}
-  fsGroup: {{ last . }}
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
-affinity:
-  podAntiAffinity:
-    preferredDuringSchedulingIgnoredDuringExecution:
-      - weight: 100
-        podAffinityTerm:
-          topologyKey: kubernetes.io/hostname
-          labelSelector:
-            matchLabels: {{- include "cfgserver.labels" (initial .) | nindent 14 }}
-{{- end }}
-
-{{- define "cfgserver.containerSecurity" -}}
-securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-{{- end }}
-
-{{- define "cfgserver.secretMounts" -}}
-- {name: auth, mountPath: /run/auth, readOnly: true}
-{{- if .Values.tls.existingSecret }}
-- {name: tls, mountPath: /run/tls, readOnly: true}
+image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- with .Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
 {{- end }}
 {{- end }}
 
-{{/* Takes the root context and the keys of the Secret that the pod needs. */}}
-{{- define "cfgserver.secretVolumes" -}}
-- name: auth
-  secret:
-    secretName: {{ include "cfgserver.secret" (first .) }}
-    defaultMode: 0440
-    items:
-      {{- range rest . }}
-      - {key: {{ . }}, path: {{ . }}}
-      {{- end }}
-    optional: {{ not (first .).Values.auth.enabled }}
-{{- with (first .).Values.tls.existingSecret }}
-- {name: tls, secret: {secretName: {{ . }}, defaultMode: 0440}}
-{{- end }}
+{{/* Takes the root context. Empty unless the chart creates users on the nodes. */}}
+{{- define "cfgserver.hasUsers" -}}
+{{- if and .Values.auth.enabled (not .Values.nodes.existing) }}true{{ end }}
 {{- end }}
 
-{{/* Takes values with "storage" and "storageClass". */}}
+{{/* Takes a part's values with "storage" and "storageClass". An installed StatefulSet refuses any change here, even of labels. */}}
 {{- define "cfgserver.volumeClaim" -}}
 volumeClaimTemplates:
   - metadata: {name: data}
     spec:
       accessModes: [ReadWriteOnce]
-      resources: {requests: {storage: {{ .storage }}}}
+      resources: {requests: {storage: {{ required "a volume needs a size: set storage" .storage }}}}
       {{- with .storageClass }}
       storageClassName: {{ . }}
       {{- end }}
-{{- end }}
-
-{{/* The headless Service and the disruption budget of a StatefulSet. Takes the root context, the component's name and a port. */}}
-{{- define "cfgserver.podServices" -}}
-{{- $name := printf "%s-%s" (first .).Release.Name (index . 1) }}
----
-# Pods must find each other before they are ready.
-apiVersion: v1
-kind: Service
-metadata: {name: {{ $name }}-pods}
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: {{- include "cfgserver.labels" (initial .) | nindent 4 }}
-  ports: [{name: resp, port: {{ last . }}}]
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: {{ $name }}}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "cfgserver.labels" (initial .) | nindent 6 }}
 {{- end }}

@@ -1,21 +1,45 @@
+{{- $names := include "cfgserver.names" . | fromJson }}
+{{- $auth := .Values.auth }}
+{{- $hasTls := (.Values.tls).existingSecret }}
+{{- $metrics := .Values.metrics | default dict }}
+{{- $taken := list "nodes" "nodes-pods" }}
 {{- range .Values.groups }}
-{{- $redis := mergeOverwrite (deepCopy $.Values.redis) . }}
-{{- if or (eq .name "nodes") (not (regexMatch "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$" .name)) }}
-{{- fail (printf "group %q: a name has lower-case letters, digits and dashes, and is not \"nodes\"" .name) }}
+{{- $own := list .name (printf "%s-pods" .name) }}
+{{- if or (has (first $own) $taken) (has (last $own) $taken) }}
+  {{- fail (printf "group %q: the nodes or another group have a Service with this name, or with this name and -pods" .name) }}
 {{- end }}
-{{- $name := printf "%s-%s" $.Release.Name .name }}
-{{- $pods := printf "%s-pods.%s" $name (include "cfgserver.domain" $) }}
-{{- $labels := include "cfgserver.labels" (list $ .name) }}
+{{- $taken = concat $taken $own }}
+{{- $redis := mergeOverwrite (deepCopy $.Values.redis) (deepCopy .) }}
+{{- $acl := $redis.acl | default dict }}
+{{- if and $acl.user (not $auth.enabled) }}
+  {{- fail (printf "group %q: acl.user logs in with redis-password, so it needs auth.enabled" .name) }}
+{{- end }}
+{{- $part := dict "root" $ "names" $names "component" .name "values" $redis }}
+{{- $name := include "cfgserver.name" $part }}
+{{- $pods := printf "%s-pods.%s" $name $names.domain }}
+{{- $config := $redis.config | default "" }}
+
+{{- $checksums := dict "checksum/config" (sha256sum $config) }}
+{{- /* A generated password never changes. A new node password needs no restart, and only a running pod can hand it to the nodes. */}}
+{{- if and $auth.enabled $auth.redisPassword (not $auth.existingSecret) }}
+  {{- $_ := set $checksums "checksum/password" (printf "%s %v" $pods $auth.redisPassword | sha256sum) }}
+{{- end }}
+
+{{- $podPorts := list (dict "name" "resp" "port" 6379) }}
+{{- if $metrics.enabled }}{{ $podPorts = append $podPorts (dict "name" "metrics" "port" 9121) }}{{ end }}
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: {{ $name }}}
+{{ include "cfgserver.metadata" (list $part (dict "name" $name)) }}
 data:
   redis.conf: |
-    {{- $redis.config | nindent 4 }}
+    {{- $config | trim | nindent 4 }}
     dir /data
     protected-mode no
-    {{- if $.Values.tls.existingSecret }}
+    {{- if $acl.existingSecret }}
+    aclfile /run/acl/{{ $acl.key | default "users.acl" }}
+    {{- end }}
+    {{- if $hasTls }}
     port 0
     tls-port 6379
     tls-replication yes
@@ -26,90 +50,134 @@ data:
     {{- else }}
     port 6379
     {{- end }}
-{{ include "cfgserver.podServices" (list $ .name 6379) }}
----
-# For clients without Sentinel support: every ready pod forwards to the primary.
-apiVersion: v1
-kind: Service
-metadata: {name: {{ $name }}}
-spec:
-  selector: {{- $labels | nindent 4 }}
-  ports: [{name: redis, port: 6379, targetPort: primary}]
+{{ include "cfgserver.services" (list $part $podPorts (list (dict "name" "redis" "port" 6379 "targetPort" "primary"))) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: {{ $name }}}
+{{ include "cfgserver.metadata" (list $part (dict "name" $name)) }}
 spec:
   serviceName: {{ $name }}-pods
-  replicas: {{ $redis.replicas }}
+  {{- if not (kindIs "invalid" $redis.replicas) }}
+  replicas: {{ int $redis.replicas }}
+  {{- end }}
   # In order, the first pod could wait for a primary that has not been started yet.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {{- $labels | nindent 6 }}
+    matchLabels: {{- include "cfgserver.selector" $part | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
-      annotations: {checksum/config: {{ sha256sum $redis.config }}}
+    {{- include "cfgserver.podMetadata" (list $part $checksums) | nindent 4 }}
     spec:
-      {{- include "cfgserver.pod" (list $ .name $redis.runAsUser) | nindent 6 }}
-      terminationGracePeriodSeconds: {{ $redis.terminationGracePeriodSeconds }}
+      {{- include "cfgserver.pod" $part | nindent 6 }}
+      terminationGracePeriodSeconds: {{ int $redis.terminationGracePeriodSeconds }}
       initContainers:
         - name: install
-          image: {{ include "cfgserver.image" $ }}
-          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          {{- include "cfgserver.image" $ | nindent 10 }}
           command: [cp, /usr/bin/cfgserver, /opt/cfgserver/]
-          {{- include "cfgserver.containerSecurity" $ | nindent 10 }}
+          {{- include "cfgserver.container" (set (pick $redis "containerSecurityContext") "resources" ($redis.initResources | default $redis.resources)) | nindent 10 }}
           volumeMounts: [{name: program, mountPath: /opt/cfgserver}]
+        {{- with $redis.initContainers }}{{ toYaml . | nindent 8 }}{{ end }}
       containers:
         - name: redis
-          image: {{ $redis.image }}
+          image: {{ quote $redis.image }}
+          {{- with $redis.imagePullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
           command:
             - /opt/cfgserver/cfgserver
             - run
-            - {{ .name | quote }}
-            - --node={{ join "," $.Values.nodes.existing | default (printf "%s-nodes.%s" $.Release.Name (include "cfgserver.domain" $)) }}
+            - {{ quote .name }}
+            - {{ printf "--node=%s" (join "," $.Values.nodes.existing | default (printf "%s.%s" $names.nodes $names.domain)) | quote }}
             - --name=$(POD_NAME).{{ $pods }}
             - --first={{ $name }}-0.{{ $pods }}
             - --members={{ $pods }}
             - --set=down-after-milliseconds={{ int $redis.downAfterMilliseconds }}
-            {{- $confirming := ternary .confirmingReplicas $.Values.redis.confirmingReplicas (hasKey . "confirmingReplicas") }}
-            {{- if not (kindIs "invalid" $confirming) }}
-            - --set=confirming-replicas={{ int $confirming }}
+            {{- if not (kindIs "invalid" $redis.confirmingReplicas) }}
+            - --set=confirming-replicas={{ int $redis.confirmingReplicas }}
             {{- end }}
             - --forget-after=30s
             - --primary-listen=:6380
             - --http-listen=:9122
-            - --grace-period={{ $redis.terminationGracePeriodSeconds }}s
-            {{- if $.Values.auth.enabled }}
+            - --grace-period={{ int $redis.terminationGracePeriodSeconds }}s
+            {{- if $auth.enabled }}
             - --node-password-file=/run/auth/node-password
             - --auth-pass-file=/run/auth/redis-password
             {{- end }}
-            {{- if $.Values.tls.existingSecret }}
+            {{- with $acl.user }}
+            - {{ printf "--auth-user=%s" . | quote }}
+            {{- end }}
+            {{- if $hasTls }}
             - --tls
             - --tls-ca-cert-file=/run/tls/ca.crt
             - --announce-hostnames
             {{- end }}
+            {{- range $redis.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
             - --
-            - {{ $redis.command }}
+            {{- /* Redis exits if the entrypoint loads a module a second time. */}}
+            {{- $loadsModules := regexMatch "(?im)^\\s*(--)?loadmodule\\b" (join "\n" (prepend ($redis.extraFlags | default list) $config)) }}
+            {{- if and (include "cfgserver.isOn" $redis.useEntrypoint) (hasSuffix "-server" $redis.command) (not $loadsModules) }}
+            - sh
+            - -c
+            - 'if command -v docker-entrypoint.sh >/dev/null; then exec docker-entrypoint.sh "$@"; fi; exec "$@"'
+            - sh
+            {{- end }}
+            - {{ quote $redis.command }}
             - /etc/redis/redis.conf
-          env: [{name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
+            {{- range $redis.extraFlags }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            {{- with $redis.extraEnvVars }}{{ toYaml . | nindent 12 }}{{ end }}
           ports: [{name: redis, containerPort: 6379}, {name: primary, containerPort: 6380}, {name: http, containerPort: 9122}]
-          readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 1}
-          livenessProbe: {httpGet: {path: /live, port: http}, initialDelaySeconds: 10, failureThreshold: 6}
-          resources: {{ toJson $redis.resources }}
-          {{- include "cfgserver.containerSecurity" $ | nindent 10 }}
+          {{- include "cfgserver.mainContainer" (list $redis 1) | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: program, mountPath: /opt/cfgserver, readOnly: true}
             - {name: config, mountPath: /etc/redis, readOnly: true}
             {{- include "cfgserver.secretMounts" $ | nindent 12 }}
+            {{- if $acl.existingSecret }}
+            - {name: acl, mountPath: /run/acl, readOnly: true}
+            {{- end }}
+            {{- with $redis.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- if $metrics.enabled }}
+        # No probe: a failing exporter must not take the pod out of the Service.
+        - name: metrics
+          image: {{ printf "%s:%v" (($metrics.image).repository | default "oliver006/redis_exporter") (($metrics.image).tag | default "v1.80.1") | quote }}
+          imagePullPolicy: {{ ($metrics.image).pullPolicy | default "IfNotPresent" }}
+          args:
+            - --redis.addr={{ if $hasTls }}rediss{{ else }}redis{{ end }}://localhost:6379
+            {{- if $hasTls }}
+            # The certificate does not name localhost.
+            - --skip-tls-verification
+            {{- end }}
+            {{- with $acl.user }}
+            - {{ printf "--redis.user=%s" . | quote }}
+            {{- end }}
+            {{- range $option, $value := include "cfgserver.strings" (list $metrics.extraArgs) | fromYaml }}
+            - {{ printf "--%s=%s" $option $value | quote }}
+            {{- end }}
+          {{- $env := $metrics.extraEnvVars | default list }}
+          {{- if $auth.enabled }}
+            {{- $env = prepend $env (dict "name" "REDIS_PASSWORD" "valueFrom" (dict "secretKeyRef" (dict "name" $names.secret "key" "redis-password"))) }}
+          {{- end }}
+          env: {{ toJson $env }}
+          ports: [{name: metrics, containerPort: 9121}]
+          {{- include "cfgserver.container" $metrics | nindent 10 }}
+        {{- end }}
+        {{- with $redis.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
         - {name: program, emptyDir: {}}
         - {name: config, configMap: {name: {{ $name }}}}
-        {{- include "cfgserver.secretVolumes" (list $ "redis-password" "node-password") | nindent 8 }}
+        {{- include "cfgserver.secretVolumes" (list $part (list "redis-password" "node-password") (not $auth.enabled)) | nindent 8 }}
+        {{- with $acl.existingSecret }}
+        - {name: acl, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
         {{- if not $redis.persistence }}
         - {name: data, emptyDir: {}}
         {{- end }}
+        {{- with $redis.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   {{- if $redis.persistence }}
   {{- include "cfgserver.volumeClaim" $redis | nindent 2 }}
   {{- end }}

@@ -1,17 +1,46 @@
 {{- if not .Values.nodes.existing }}
-{{- $name := printf "%s-nodes" .Release.Name }}
-{{- $labels := include "cfgserver.labels" (list . "nodes") }}
+{{- $names := include "cfgserver.names" . | fromJson }}
+{{- $nodes := include "cfgserver.nodeValues" . | fromJson }}
+{{- $part := dict "root" . "names" $names "component" "nodes" "values" $nodes }}
+{{- $name := include "cfgserver.name" $part }}
+{{- $auth := .Values.auth }}
+{{- $hasTls := (.Values.tls).existingSecret }}
+{{- $joining := $nodes.joining | default dict }}
+
+{{- $installed := (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default dict }}
 {{- $peers := list }}
-{{- range until (int .Values.nodes.count) }}
-{{- $peers = append $peers (printf "%s-%d.%s-pods.%s:26379" $name . $name (include "cfgserver.domain" $)) }}
+{{- $ids := list }}
+{{- $unannounced := list }}
+{{- range until (int $nodes.count) }}
+  {{- $peers = append $peers (printf "%s-%d.%s-pods.%s:26379" $name . $name $names.domain) }}
+  {{- $id := get $joining (toString .) }}
+  {{- if and $installed (not $id) (not (hasKey $installed (printf "%s-%d.toml" $name .))) }}
+    {{- $unannounced = append $unannounced . }}
+  {{- else }}
+    {{- $ids = append $ids ($id | default (add1 .) | int64) }}
+  {{- end }}
+{{- end }}
+{{- if ne (len $ids) (len (uniq $ids)) }}
+  {{- fail (printf "nodes.joining gives two nodes the same id: they would have %v" $ids) }}
+{{- end }}
+{{- /* Such a pod would try to bootstrap a second cluster, and exit when the running nodes refuse. */}}
+{{- if $unannounced }}
+  {{- $id := 0 }}
+  {{- range $ids }}{{ $id = max $id . }}{{ end }}
+  {{- $options := list }}
+  {{- range $unannounced }}
+    {{- $id = add1 $id }}
+    {{- $options = append $options (printf "nodes.joining.%d=%d" . $id) }}
+  {{- end }}
+  {{- fail (printf "nodes.count: new nodes must join the running cluster, with ids that it has never had. Upgrade with --set %s, and then run the CFG NODE ADD commands that Helm prints" (join "," $options)) }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: {{ $name }}}
+{{ include "cfgserver.metadata" (list $part (dict "name" $name)) }}
 data:
   {{- range $ordinal, $address := $peers }}
   {{ $name }}-{{ $ordinal }}.toml: |
-    {{- with get $.Values.nodes.joining (toString $ordinal) }}
+    {{- with get $joining (toString $ordinal) }}
     node-id = {{ int . }}
     join = "{{ $name }}:26379"
     advertise = "{{ $address }}"
@@ -19,74 +48,80 @@ data:
     peers = "{{ join "," $peers }}"
     {{- end }}
   {{- end }}
-{{ include "cfgserver.podServices" (list . "nodes" 26379) }}
----
-# For Sentinel clients: any node that answers lookups.
-apiVersion: v1
-kind: Service
-metadata: {name: {{ $name }}}
-spec:
-  selector: {{- $labels | nindent 4 }}
-  ports: [{name: sentinel, port: 26379}, {name: http, port: 9121}]
+{{ include "cfgserver.services" (list $part (list (dict "name" "resp" "port" 26379)) (list (dict "name" "sentinel" "port" 26379) (dict "name" "http" "port" 9121))) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: {{ $name }}}
+{{ include "cfgserver.metadata" (list $part (dict "name" $name)) }}
 spec:
   serviceName: {{ $name }}-pods
-  replicas: {{ .Values.nodes.count }}
+  replicas: {{ int $nodes.count }}
   # The cluster bootstraps only when all its nodes run. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 3
   selector:
-    matchLabels: {{- $labels | nindent 6 }}
+    matchLabels: {{- include "cfgserver.selector" $part | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
+    {{- include "cfgserver.podMetadata" (list $part dict) | nindent 4 }}
     spec:
-      {{- include "cfgserver.pod" (list . "nodes" 26379) | nindent 6 }}
+      {{- include "cfgserver.pod" $part | nindent 6 }}
       terminationGracePeriodSeconds: 10
+      {{- with $nodes.initContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: cfgserver
-          image: {{ include "cfgserver.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "cfgserver.image" . | nindent 10 }}
           args:
             - serve
             - --config=/etc/cfgserver/nodes/$(POD_NAME).toml
             - --data-dir=/var/lib/cfgserver/node
             - --cluster-secret-file=/run/auth/cluster-secret
-            - --http-listen=0.0.0.0:9121
-            {{- if .Values.auth.enabled }}
+            {{- $keys := list "cluster-secret" "node-password" }}
+            {{- if $auth.previousClusterSecret }}
+            {{- $keys = append $keys "previous-cluster-secret" }}
+            - --previous-cluster-secret-file=/run/auth/previous-cluster-secret
+            {{- end }}
+            - "--http-listen=[::]:9121"
+            {{- if include "cfgserver.isOn" ($nodes.lostWrites).enabled }}
+            - --lost-writes-dir=/var/lib/cfgserver/lost-writes
+            - --lost-writes-bytes={{ ($nodes.lostWrites).maxBytes | default 268435456 | int64 }}
+            {{- end }}
+            {{- if $auth.enabled }}
             - --initial-password-file=/run/auth/node-password
             {{- else }}
             - --protected=no
             {{- end }}
-            {{- if .Values.tls.existingSecret }}
-            - --tls-listen=0.0.0.0:26379
+            {{- if $hasTls }}
+            - "--tls-listen=[::]:26379"
             - --tls-cert-file=/run/tls/tls.crt
             - --tls-key-file=/run/tls/tls.key
             - --tls-ca-cert-file=/run/tls/ca.crt
             - --tls-auth-clients=optional
             - --tls-peers=yes
             {{- end }}
+            {{- range $nodes.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: CFGSERVER_LISTEN, value: {{ if .Values.tls.existingSecret }}""{{ else }}"0.0.0.0:26379"{{ end }}}
-            {{- if .Values.auth.enabled }}
+            - {name: CFGSERVER_LISTEN, value: {{ if $hasTls }}""{{ else }}"[::]:26379"{{ end }}}
+            {{- if $auth.enabled }}
             # For "kubectl exec POD -- cfgserver status".
             - {name: CFGSERVER_NODES_PASSWORD_FILE, value: /run/auth/node-password}
             {{- end }}
+            {{- with $nodes.extraEnvVars }}{{ toYaml . | nindent 12 }}{{ end }}
           ports: [{name: sentinel, containerPort: 26379}, {name: http, containerPort: 9121}]
-          readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2}
-          livenessProbe: {httpGet: {path: /live, port: http}, initialDelaySeconds: 10, failureThreshold: 6}
-          resources: {{ toJson .Values.nodes.resources }}
-          {{- include "cfgserver.containerSecurity" . | nindent 10 }}
+          {{- include "cfgserver.mainContainer" (list $nodes 2) | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/cfgserver}
             - {name: config, mountPath: /etc/cfgserver/nodes, readOnly: true}
             {{- include "cfgserver.secretMounts" . | nindent 12 }}
+            {{- with $nodes.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with $nodes.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
-        {{- include "cfgserver.secretVolumes" (list . "cluster-secret" "node-password") | nindent 8 }}
-  {{- include "cfgserver.volumeClaim" .Values.nodes | nindent 2 }}
+        {{- include "cfgserver.secretVolumes" (list $part $keys (not $auth.enabled)) | nindent 8 }}
+        {{- with $nodes.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  {{- include "cfgserver.volumeClaim" $nodes | nindent 2 }}
 {{- end }}
