@@ -8,24 +8,41 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+
   # On Debian 12, so that the binary runs wherever glibc is 2.36 or later.
   build:
-    runs-on: ubuntu-latest
+    strategy:
+      matrix:
+        include:
+          - architecture: amd64
+            runner: ubuntu-24.04
+            files: dist/*
+          # The chart, the compose file and the crate are the same for both.
+          - architecture: arm64
+            runner: ubuntu-24.04-arm
+            files: |
+              dist/*.deb
+              dist/*.tar.gz
+    runs-on: ${{ matrix.runner }}
     container: rust:1-bookworm
     steps:
       - uses: actions/checkout@v4
       - uses: azure/setup-helm@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: scripts/package --output dist
+      - name: Fail over with the built program
+        run: scripts/quickstart --binary target/scripts/release/cfgserver
       - run: scripts/packaging/release target/scripts/release/cfgserver "${GITHUB_REF_NAME#v}" "ghcr.io/${GITHUB_REPOSITORY,,}" dist
         shell: bash
       - uses: actions/upload-artifact@v4
         with:
-          name: dist
-          path: dist
+          name: dist-${{ matrix.architecture }}
+          path: ${{ matrix.files }}
 
   publish:
-    needs: build
+    needs: [test, build]
     runs-on: ubuntu-latest
     permissions:
       contents: write
@@ -35,20 +52,30 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: azure/setup-helm@v4
+      - uses: docker/setup-qemu-action@v3
+      - uses: docker/setup-buildx-action@v3
       - uses: actions/download-artifact@v4
         with:
-          name: dist
+          pattern: dist-*
+          merge-multiple: true
           path: dist
       - name: Publish the image
         run: |
           image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
-          docker build --file scripts/packaging/Containerfile --tag "$image" dist
-          docker run --rm "$image" --version
+          # The image gets the released packages, so nothing is compiled under emulation.
+          build() { docker buildx build --file scripts/packaging/Containerfile --build-context packages=dist "$@" .; }
+          for architecture in amd64 arm64; do
+            build --platform "linux/$architecture" --tag "trial:$architecture" --load
+            docker run --rm --platform "linux/$architecture" "trial:$architecture" --version
+          done
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          docker push "$image"
+          build --platform linux/amd64,linux/arm64 --tag "$image" --push
       - name: Publish the chart
         run: |
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm push "dist/cfgserver-${GITHUB_REF_NAME#v}.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       - name: Publish the files
-        run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See docs/operations/upgrading.md." dist/*
+        run: |
+          rm dist/SHA256SUMS
+          (cd dist && sha256sum -- *) >SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See docs/operations/upgrading.md." dist/* SHA256SUMS
