@@ -2,20 +2,40 @@
 #
 #   printf '%s=%s\n' REDIS_PASSWORD "$(openssl rand -hex 16)" NODE_PASSWORD "$(openssl rand -hex 16)" \
 #     CLUSTER_SECRET "$(openssl rand -hex 32)" > .env
-#   docker compose up --detach
+#   docker compose up --detach --wait
+#
+# Optional variables: CFGSERVER_IMAGE, REDIS_IMAGE, REDIS_COMMAND, and REDIS_ENTRYPOINT=none to bypass the image's entrypoint.
 #
 # Other containers connect to redis:6379, or as Sentinel clients to node-1, node-2 and node-3. The host connects to 127.0.0.1:6379.
 name: cfgserver
 
+# Asks for /ready with bash, because the images have no HTTP client. "docker inspect" shows the reason of a failure.
+x-healthcheck: &healthcheck
+  test:
+    - CMD
+    - bash
+    - -c
+    - >-
+      exec 3<>/dev/tcp/127.0.0.1/9121 && printf 'GET /ready HTTP/1.0\r\n\r\n' >&3
+      && read -r _ code _ <&3 && tail -n 1 <&3 && [ "$$code" = 200 ]
+  interval: 5s
+  timeout: 3s
+  retries: 3
+  start_period: 1m
+
 x-node: &node
   image: ${CFGSERVER_IMAGE:-cfgserver}
   restart: unless-stopped
+  healthcheck: *healthcheck
   # The secret must be in a file that other users cannot read.
   entrypoint: [tini, --, sh, -c, 'umask 077 && printf %s "$$CLUSTER_SECRET" > /tmp/cluster.secret && exec cfgserver serve']
   environment:
     CLUSTER_SECRET: ${CLUSTER_SECRET:?set it in .env}
     CFGSERVER_CLUSTER_SECRET_FILE: /tmp/cluster.secret
     CFGSERVER_PEERS: node-1,node-2,node-3
+    CFGSERVER_LISTEN: "[::]:26379"
+    CFGSERVER_HTTP_LISTEN: "[::]:9121"
+    CFGSERVER_LOST_WRITES_DIR: /var/lib/cfgserver/lost-writes
     CFGSERVER_INITIAL_PASSWORD: ${NODE_PASSWORD:?set it in .env}
     # For "docker compose exec node-1 cfgserver status".
     CFGSERVER_NODES_PASSWORD: ${NODE_PASSWORD}
@@ -26,19 +46,27 @@ x-redis: &redis
   user: "999:999"
   restart: unless-stopped
   stop_grace_period: 30s
-  # The nodes are stopped after Redis, so that a primary can still hand over.
+  healthcheck: *healthcheck
+  # The nodes are stopped after Redis, so that a primary can still hand over. Redis does not wait for all of them to be healthy,
+  # because a majority is enough.
   depends_on:
     install: {condition: service_completed_successfully}
     node-1: {condition: service_started}
     node-2: {condition: service_started}
     node-3: {condition: service_started}
+  # The image's entrypoint loads the modules of Redis 8. A module must not be loaded twice, so a command that may load one itself,
+  # by an option or a configuration file, is started directly.
   entrypoint:
     - sh
     - -c
-    - >-
-      exec /opt/cfgserver/cfgserver run main --name "$$(hostname)" --first redis-1 --members redis-1,redis-2,redis-3
-      --set down-after-milliseconds=5000 --primary-listen :6379
-      -- ${REDIS_COMMAND:-redis-server} --port 6380 --dir /data --appendonly yes
+    - |
+      set -- ${REDIS_COMMAND:-redis-server} --port 6380 --dir /data --appendonly yes
+      case "$$*" in
+        *loadmodule*) ;;
+        *"-server --"*) set -- $$(command -v ${REDIS_ENTRYPOINT:-docker-entrypoint.sh}) "$$@" ;;
+      esac
+      exec /opt/cfgserver/cfgserver run main --name "$$(hostname)" --first redis-1 --members redis-1,redis-2,redis-3 \
+        --set down-after-milliseconds=5000 --primary-listen :6379 --http-listen :9121 -- "$$@"
   environment:
     CFGSERVER_NODES: node-1,node-2,node-3
     CFGSERVER_NODES_PASSWORD: ${NODE_PASSWORD}

@@ -109,10 +109,12 @@ spec:
             - name: CFGSERVER_CLUSTER_SECRET_FILE
               value: /etc/cfgserver/secret/cluster.secret
             - name: CFGSERVER_HTTP_LISTEN
-              value: 0.0.0.0:9121
+              value: "[::]:9121"
             # A subdirectory, because the volume's top-level directory is owned by root.
             - name: CFGSERVER_DATA_DIR
               value: /var/lib/cfgserver/node
+            - name: CFGSERVER_LOST_WRITES_DIR
+              value: /var/lib/cfgserver/lost-writes
           ports:
             - name: sentinel
               containerPort: 26379
