@@ -7,9 +7,12 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 HOST, PODS, SERVICES = "10.200.0.1", "10.200.0.0/24", "10.201.0.0/24"
-VOLUMES = 60
+VOLUMES = 120
+DOMAIN = "default.svc.cluster.local"
+T = TypeVar("T")
 
 
 class Failure(Exception):
@@ -23,13 +26,17 @@ def run(*words: object, stdin: str | None = None, codes: tuple[int, ...] = (0,))
     return done.stdout
 
 
-def wait_for(what: str, attempt: Callable[[], object], seconds: float = 120) -> None:
-    """Repeats `attempt` until it raises no Failure."""
+def expect(what: str, found: object, wanted: object) -> None:
+    if found != wanted:
+        raise Failure(f"{what}: wanted {wanted!r}, got {found!r}")
+
+
+def wait_for(what: str, attempt: Callable[[], T], seconds: float = 120) -> T:
+    """Repeats `attempt` until it raises no Failure, and returns its result."""
     deadline = time.monotonic() + seconds
     while True:
         try:
-            attempt()
-            return
+            return attempt()
         except Failure as failure:
             if time.monotonic() > deadline:
                 raise Failure(f"timed out waiting for {what}: {failure}") from None
@@ -101,6 +108,8 @@ def start_worker(folder: Path, config: str) -> None:
     kubelet = write("kubelet.json", {
         "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
         "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock", "volumePluginDir": os.path.abspath("plugins"),
+        # Changed Secrets reach the pods sooner than by default, but still later than a rolling update's first new pod starts.
+        "syncFrequency": "10s",
         "clusterDNS": [HOST], "clusterDomain": "cluster.local", "resolvConf": "",
         "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}}, "authorization": {"mode": "AlwaysAllow"},
         # It has neither cgroups nor a disk of its own to manage.

@@ -1,6 +1,6 @@
 """Writes the container images of the lab from programs of this machine, because the lab has no registry.
 
-usage: image.py FOLDER CFGSERVER VALKEY-SERVER
+usage: image.py FOLDER CFGSERVER VALKEY-SERVER PREVIOUS-VERSION PREVIOUS-CFGSERVER
 """
 
 import hashlib
@@ -11,6 +11,11 @@ import subprocess
 import sys
 import tarfile
 from pathlib import Path
+
+# What the chart, the manual's steps and `kubectl cp` need.
+COMMANDS = ["cat", "cp", "rm", "sh", "sleep", "tar", "test", "timeout"]
+# Like the entrypoints of the official images, it appends arguments.
+ENTRYPOINT = '#!/usr/bin/sh\nexec "$@" --slowlog-max-len 77\n'
 
 
 def install(root: Path, program: Path, target: str) -> None:
@@ -24,34 +29,55 @@ def install(root: Path, program: Path, target: str) -> None:
         shutil.copy(source, root / name)
 
 
-def main(folder: Path, cfgserver: Path, valkey: Path) -> None:
-    root, busybox = folder / "root", folder / "tools/debian/bin/busybox"
-    install(root, cfgserver, "usr/bin/cfgserver")
-    install(root, Path(shutil.which("redis-server") or ""), "usr/bin/redis-server")
-    install(root, valkey, "opt/valkey/bin/valkey-server")
-    for command in ["cp", "sleep"]:
-        install(root, busybox, f"usr/bin/{command}")
-    layer = folder / "layer.tar"
+def pack(root: Path) -> Path:
+    """Replaces a folder with a layer."""
+    layer = root.with_suffix(".tar")
     with tarfile.open(layer, "w") as archive:
         archive.add(root, ".")
-    layers = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}"]}
-    containerfile = (Path(__file__).parents[2] / "packaging/Containerfile").read_text()
-    variables = ["PATH=/usr/bin:/opt/valkey/bin", *re.findall(r"\bCFGSERVER_\w+=\S+", containerfile)]
+    shutil.rmtree(root)
+    return layer
+
+
+def pack_base(folder: Path, cfgserver: Path, valkey: Path) -> Path:
+    root = folder / "base"
+    install(root, cfgserver, "usr/bin/cfgserver")
+    for name in ["redis-server", "redis-cli"]:
+        install(root, Path(shutil.which(name) or ""), f"usr/bin/{name}")
+    install(root, valkey, "opt/valkey/bin/valkey-server")
+    install(root, folder / "tools/debian/bin/busybox", "usr/bin/busybox")
+    for command in COMMANDS:
+        (root / "usr/bin" / command).symlink_to("busybox")
+    (root / "usr/bin/docker-entrypoint.sh").write_text(ENTRYPOINT)
+    (root / "usr/bin/docker-entrypoint.sh").chmod(0o755)
+    return pack(root)
+
+
+def main(folder: Path, cfgserver: Path, valkey: Path, previous_version: str, previous: Path) -> None:
+    layers = [pack_base(folder, cfgserver, valkey)]
+    if previous != cfgserver:
+        install(folder / "older", previous, "usr/bin/cfgserver")
+        layers.append(pack(folder / "older"))
+    digests = {layer: f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}" for layer in layers}
+    last_stage = (Path(__file__).parents[2] / "packaging/Containerfile").read_text().rpartition("\nFROM ")[2]
+    variables = ["PATH=/usr/bin:/opt/valkey/bin", *re.findall(r"\bCFGSERVER_\w+=\S+", last_stage)]
     version = subprocess.check_output([cfgserver, "--version"], text=True).split()[1]
     files: dict[str, object] = {}
     manifest = []
-    for tag, entrypoint in [(f"cfgserver:{version}", ["cfgserver"]), ("redis:1", []), ("pause:1", ["sleep", "inf"])]:
-        name = tag.split(":")[0] + ".json"
-        files[name] = {"architecture": "amd64", "os": "linux", "rootfs": layers, "config": {"Entrypoint": entrypoint, "Env": variables}}
-        manifest.append({"Config": name, "RepoTags": [f"lab.test/{tag}"], "Layers": [layer.name]})
+    images = [(f"cfgserver:{version}", ["cfgserver"], layers[:1]), (f"cfgserver:{previous_version}", ["cfgserver"], layers),
+              ("redis:1", [], layers[:1]), ("pause:1", ["sleep", "inf"], layers[:1])]
+    for tag, entrypoint, own in images:
+        name = tag.replace(":", "-") + ".json"
+        rootfs = {"type": "layers", "diff_ids": [digests[layer] for layer in own]}
+        files[name] = {"architecture": "amd64", "os": "linux", "rootfs": rootfs, "config": {"Entrypoint": entrypoint, "Env": variables}}
+        manifest.append({"Config": name, "RepoTags": [f"lab.test/{tag}"], "Layers": [layer.name for layer in own]})
     with tarfile.open(folder / "images.tar", "w") as archive:
-        archive.add(layer, layer.name)
+        for layer in layers:
+            archive.add(layer, layer.name)
+            layer.unlink()
         for name, document in {**files, "manifest.json": manifest}.items():
             (folder / name).write_text(json.dumps(document))
             archive.add(folder / name, name)
-    shutil.rmtree(root)
-    layer.unlink()
 
 
 if __name__ == "__main__":
-    main(*map(Path, sys.argv[1:]))
+    main(Path(sys.argv[1]), Path(sys.argv[2]), Path(sys.argv[3]), sys.argv[4], Path(sys.argv[5]))
