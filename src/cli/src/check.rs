@@ -175,8 +175,7 @@ fn own_entry(node_id: NodeId, listen: SocketAddr, own: &HostPort) -> anyhow::Res
 /// listens on all interfaces.
 fn alone(listen: SocketAddr) -> HostPort {
     let host = match listen.ip().to_canonical() {
-        IpAddr::V4(ip) if ip.is_unspecified() => "127.0.0.1".to_owned(),
-        IpAddr::V6(ip) if ip.is_unspecified() => "::1".to_owned(),
+        ip if ip.is_unspecified() => "127.0.0.1".to_owned(),
         ip => ip.to_string(),
     };
     HostPort {
@@ -368,7 +367,7 @@ mod tests {
         assert_eq!(config.advertise.to_string(), "127.0.0.1:26379");
         assert_eq!(
             checked(&["listen = \"[::]:5\""]).unwrap().advertise.to_string(),
-            "[::1]:5"
+            "127.0.0.1:5"
         );
         checked(&["listen = \"10.0.0.1:1\"", "peers = \"1=10.0.0.1:1\""]).unwrap();
     }

@@ -1,6 +1,6 @@
 //! Options and help of `cfgserver run`.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use cfgserver_ctl::changes::parse_duration_arg;
@@ -36,7 +36,7 @@ pub(super) struct RunArgs {
     /// Name of the instance that creates the group if the nodes do not have it; the same value for all instances
     #[arg(long, value_name = "HOST[:PORT]")]
     first: Option<String>,
-    /// Names that resolve to the group's instances. The group is not created while one of them is running
+    /// Names that resolve to the group's instances. A missing group is created with the primary that they have
     #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', requires = "first")]
     members: Vec<String>,
     /// Group setting to apply at every start, such as down-after-milliseconds=5000; may be repeated
@@ -82,7 +82,7 @@ fn setting(text: &str) -> Result<(String, String), String> {
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let on_all = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+    let on_all = |port| SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
     let address = text.strip_prefix(':').and_then(|port| port.parse().ok()).map(on_all);
     let address = address.or_else(|| text.parse().ok());
     address.ok_or_else(|| "expected :PORT or IP:PORT, such as :6380".to_owned())
@@ -103,15 +103,10 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
         .auth_pass_file
         .or(environment.take("AUTH_PASS_FILE").map(PathBuf::from));
     let password = environment.password(password_file.clone(), "auth-pass-file", "AUTH_PASS")?;
-    let differs = password
-        .as_ref()
-        .zip(redis.password())
-        .is_some_and(|(given, own)| given.bytes() != own.bytes());
-    if differs && line.auth_user.is_none() {
-        return Err(UsageError::cannot_start(
-            "the password of --auth-pass-file differs from requirepass of Redis: correct one of them",
-        ));
-    }
+    let redis = match password.as_ref().filter(|_| line.auth_user.is_none()) {
+        Some(password) => redis.with_password(password)?,
+        None => redis,
+    };
     if line.auth_user.is_some() && password.is_none() {
         return Err(UsageError::misused("--auth-user needs a password: --auth-pass-file"));
     }

@@ -26,7 +26,8 @@ use clap::ValueEnum;
 pub use fault::{TlsError, TlsErrorKind};
 pub use files::TlsFileError;
 use load::TlsConfigs;
-use reload::FileStamp;
+pub(crate) use load::expires;
+pub use reload::{FileStamp, file_stamp};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConfig};
 
@@ -167,6 +168,10 @@ impl TlsClient {
             tls: tls.clone(),
             ..self
         }
+    }
+
+    pub fn certificates(&self) -> &Tls {
+        &self.tls
     }
 
     /// Returns a copy that does not verify the server name.

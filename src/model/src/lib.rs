@@ -13,7 +13,7 @@
 //! - [`release`]: versions of the program
 //! - [`defects`]: seeded defects, which only test builds have
 //!
-//! Pure code: no clock, socket, disk, task or random number. It decides nothing about a fleet, and depends on no
+//! Pure code: no clock, socket, disk, task or random number. It plans no change to a fleet, and depends on no
 //! other crate of the workspace.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines
 

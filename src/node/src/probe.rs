@@ -8,6 +8,7 @@
 //! These tasks execute the decisions of `cfgserver_failover::probing`, which the fast simulator
 //! also drives. Bounds per instance: one task, two connections and a handful of in-flight requests.
 
+mod certificate;
 mod connection;
 mod instance;
 mod roster;

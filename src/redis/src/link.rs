@@ -10,7 +10,7 @@ use cfgserver_io::net::{self, Stream};
 use cfgserver_io::tls::{Tls, TlsClient};
 pub use cfgserver_model::resp::request;
 use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, encode_request};
-use cfgserver_model::{Address, GroupConfig, HostPort, InstanceConnectInfo};
+use cfgserver_model::{Address, GroupConfig, HostPort, InstanceConnectInfo, Timestamp};
 
 use crate::LinkError;
 use crate::error::{connected, connecting};
@@ -141,6 +141,11 @@ impl Link {
         let mut link = Self::connect(target, limit).await?;
         (link.decoder, link.has_data) = (ReplyDecoder::new(ReplyLimits::DATA), true);
         Ok(link)
+    }
+
+    /// Returns when the certificate expires that the server presented on this connection.
+    pub fn certificate_end(&self) -> Option<Timestamp> {
+        self.stream.certificate_end()
     }
 
     /// Uses the renamed commands of `target` from the next request on.

@@ -26,7 +26,7 @@ pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
     if wanted == 0 && group.durability.is_none() {
         return;
     }
-    // Drop the record: the leader never reconfigures an observed group, so it cannot reset leftover settings.
+    // Drop the record of an observed group: it would wait forever for the leader to reset settings on the instances.
     if group.config.mode == GroupMode::Observe && !holds_minimum(group) {
         group.durability = None;
         return;

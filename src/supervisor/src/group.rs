@@ -8,8 +8,10 @@ use cfgserver_client::ask::parse_document;
 use cfgserver_client::replies::Fields;
 use cfgserver_io::net;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, HostPort, StartReport};
+use cfgserver_model::{Address, DurationMs, HostPort, StartReport};
 use serde::Deserialize;
+
+use crate::instance::place;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -25,6 +27,8 @@ pub(crate) struct Member {
     pub(crate) last_error: String,
     /// Why a replica could not be promoted; empty if it could.
     pub(crate) unfit: String,
+    /// Whether a failover would promote the replica despite `unfit`, as with a smaller `maxmemory`.
+    pub(crate) is_last_resort: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -35,6 +39,9 @@ pub(crate) struct Group {
     pub(crate) is_promoting: bool,
     /// Whether a failover is in any stage, including the repointing of replicas.
     pub(crate) has_failover: bool,
+    /// Whether the nodes fail over: neither `failover off` nor `mode observe` is set.
+    pub(crate) is_managed: bool,
+    pub(crate) down_after_ms: DurationMs,
 }
 
 /// The parts of `CFG STATUS group` that Sentinel's replies lack.
@@ -50,6 +57,8 @@ struct StatusRow {
     address: String,
     #[serde(default)]
     unfit: String,
+    #[serde(default)]
+    last_resort: bool,
 }
 
 impl Member {
@@ -65,6 +74,7 @@ impl Member {
             is_connected: !has_flag("disconnected"),
             last_error: text("last-error"),
             unfit: String::new(),
+            is_last_resort: false,
         })
     }
 
@@ -73,10 +83,15 @@ impl Member {
     }
 
     pub(crate) fn place(&self) -> HostPort {
-        HostPort {
-            host: self.address.ip.to_string(),
-            port: self.address.port,
-        }
+        place(self.address)
+    }
+
+    pub(crate) fn can_take_over(&self) -> bool {
+        self.unfit.is_empty() || self.is_last_resort
+    }
+
+    pub(crate) fn is(&self, instance: &StartReport) -> bool {
+        instance.is_at(self.address, Some(&*self.host_name).filter(|name| !name.is_empty()))
     }
 }
 
@@ -91,22 +106,30 @@ impl Group {
                 .iter()
                 .find(|row| row.address == member.address.to_string());
             let unfit = row.map_or("it has no status yet", |row| &row.unfit).to_owned();
-            anyhow::Ok(Member { unfit, ..member })
+            let is_last_resort = row.is_some_and(|row| row.last_resort);
+            anyhow::Ok(Member {
+                unfit,
+                is_last_resort,
+                ..member
+            })
         };
         let replicas = cfgserver_client::replies::list(replicas, "the replicas are not a list")?;
-        let stage = Fields::parse(primary)?.get("failover-state");
+        let fields = Fields::parse(primary)?;
+        let stage = fields.get("failover-state");
+        let is_on = fields.get("automatic-failover").is_none_or(|value| value == "on");
+        let down_after_ms = fields.get("down-after-milliseconds").and_then(|ms| ms.parse().ok());
         Ok(Self {
             primary: Member::read(primary)?,
             replicas: replicas.iter().map(with_status).collect::<anyhow::Result<_>>()?,
             is_promoting: stage.is_some_and(|stage| stage != "reconf_slaves"),
             has_failover: stage.is_some(),
+            is_managed: is_on && fields.get("mode") != Some("observe"),
+            down_after_ms: down_after_ms.unwrap_or_default(),
         })
     }
-}
 
-impl Member {
-    pub(crate) fn is(&self, instance: &StartReport) -> bool {
-        instance.is_at(self.address, Some(&*self.host_name).filter(|name| !name.is_empty()))
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
+        std::iter::once(&self.primary).chain(&self.replicas)
     }
 }
 

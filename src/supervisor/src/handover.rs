@@ -1,16 +1,19 @@
-//! Prepares Redis for SIGTERM, so that stopping it loses no write.
+//! Moves the primary away: before Redis gets SIGTERM, so that stopping it loses no write, and at once after it has crashed.
 
+use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
-use cfgserver_model::{DurationMs, Instant};
+use cfgserver_model::{DurationMs, InstanceInfo, Instant, MemorySizes, Role, StartReport, StartRole};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
+use tokio::sync::Mutex;
 use tracing::{info, warn};
 
-use crate::group::identify;
-use crate::instance::{Instance, InstanceInfo};
+use crate::instance::{Instance, listed_replicas};
 use crate::nodes::Nodes;
-use crate::redis_config::{RedisCommand, replace_setting};
+use crate::redis_config::RedisCommand;
+use crate::redis_files::replace_setting;
 use crate::{LOG, RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 100;
@@ -24,19 +27,56 @@ const LINGER_MS: DurationMs = 3_000;
 /// repointed after a promotion, and well below `LINGER_MS`.
 const ABANDONED_MS: DurationMs = 1_500;
 const NO_SUCCESSOR: &str = "no replica is staying";
+/// How long the exit of this process is delayed to tell the leader that Redis has ended.
+const REPORT_LIMIT: Duration = Duration::from_secs(1);
+const REPORT_RETRY_MS: DurationMs = 10;
+
+/// Tells the leader that Redis has ended, by asking for its role as the next start will. If it was the primary, the leader then fails
+/// over without waiting for down-after.
+pub(crate) async fn report_exit(config: &RunConfig, me: &StartReport, nodes: &Mutex<Nodes<'_>>, clock: Clock) {
+    let (mut nodes, ended_at) = (nodes.lock().await, clock.now());
+    let asking = async {
+        loop {
+            let report = StartReport {
+                saved_ms: config.redis.saved_ms(),
+                waited_ms: clock.now().since(ended_at),
+                ..me.clone()
+            };
+            match nodes.start_role(&report).await {
+                Ok(Some(StartRole::Wait { .. })) | Err(_) => sleep_ms(REPORT_RETRY_MS).await,
+                Ok(_) => return,
+            }
+        }
+    };
+    // Without an answer, the nodes notice the crash by themselves.
+    _ = tokio::time::timeout(REPORT_LIMIT, asking).await;
+}
 
 /// Returns when Redis may be stopped, or after half of the grace period, which leaves it time to save.
-pub(crate) async fn prepare_to_stop(config: &RunConfig, clock: Clock) {
-    let mut own = Instance::own(config);
+pub(crate) async fn prepare_to_stop<'a>(
+    config: &'a RunConfig,
+    me: &StartReport,
+    nodes: &Mutex<Nodes<'a>>,
+    settings: &SavedSettings<'_>,
+    clock: Clock,
+) {
+    let own = Instance::own(config);
+    let mut handover = Handover {
+        config,
+        me,
+        nodes,
+        settings,
+        own,
+    };
     // Priority 0 keeps a primary that is also stopping from handing over to this instance.
-    if let Err(error) = own.call(&["CONFIG", "SET", "replica-priority", "0"]).await {
+    if let Err(error) = handover.set("replica-priority", "0").await {
         warn!(target: LOG, %error, "cannot set replica-priority to 0");
     }
     sleep_ms(SETTLE_MS.min(config.grace_ms / 10)).await;
     let mut obstacle = None;
     let limit = Duration::from_millis(config.grace_ms / 2);
     let is_abandoned = tokio::select! {
-        _ = tokio::time::timeout(limit, step_down(config, &mut own, clock, &mut obstacle)) => false,
+        _ = tokio::time::timeout(limit, step_down(&mut handover, clock, &mut obstacle)) => false,
         () = until_abandoned(config, clock) => true,
     };
     let obstacle = is_abandoned.then(|| NO_SUCCESSOR.to_owned()).or(obstacle);
@@ -47,14 +87,15 @@ pub(crate) async fn prepare_to_stop(config: &RunConfig, clock: Clock) {
 
 /// Requests switchovers until this instance has been a replica for a while, or no replica is staying.
 /// `obstacle` is the reason why it is still the primary.
-async fn step_down(config: &RunConfig, own: &mut Instance<'_>, clock: Clock, obstacle: &mut Option<String>) {
-    let mut nodes = Nodes::new(config);
+async fn step_down(handover: &mut Handover<'_, '_>, clock: Clock, obstacle: &mut Option<String>) {
     let mut replica_since: Option<Instant> = None;
     loop {
-        let info = own.info().await.ok();
+        let info = handover.own.info().await.ok();
         let progress = match info {
-            Some(InstanceInfo { is_primary: false, .. }) => Ok(Progress::Replica),
-            info => request_switchover(config, &mut nodes, info).await,
+            Some(InstanceInfo {
+                role: Role::Replica, ..
+            }) => Ok(Progress::Replica),
+            info => handover.request_switchover(info).await,
         };
         match progress.unwrap_or_else(|fault| Progress::Pending(format!("{fault:#}"))) {
             Progress::Replica => {
@@ -78,11 +119,16 @@ async fn until_abandoned(config: &RunConfig, clock: Clock) {
     let (mut own, mut accompanied_at) = (Instance::own(config), clock.now());
     while clock.now().since(accompanied_at) < ABANDONED_MS {
         sleep_ms(RETRY_MS).await;
-        let Ok(info @ InstanceInfo { is_primary: true, .. }) = own.info().await else {
+        let Ok(
+            info @ InstanceInfo {
+                role: Role::Primary, ..
+            },
+        ) = own.info().await
+        else {
             accompanied_at = clock.now();
             continue;
         };
-        for replica in info.replicas {
+        for replica in listed_replicas(&info) {
             let its = Instance::at(config, replica).info().await;
             if !its.is_ok_and(|its| its.priority == Some(0)) {
                 accompanied_at = clock.now();
@@ -97,57 +143,119 @@ enum Progress {
     Impossible(&'static str),
 }
 
-/// `own` is `None` if Redis does not respond to this process. It may still serve clients.
-async fn request_switchover(
-    config: &RunConfig,
-    nodes: &mut Nodes<'_>,
-    own: Option<InstanceInfo>,
-) -> anyhow::Result<Progress> {
-    let Some(group) = nodes.group().await? else {
-        return Ok(Progress::Impossible("the nodes do not have the group"));
-    };
-    if own.is_none() && !group.primary.is(&identify(&config.name).await?) {
-        return Ok(Progress::Replica);
-    }
-    if group.is_promoting || own.is_some_and(|own| own.run_id != group.primary.run_id) {
-        return Ok(Progress::Pending("the nodes have not settled on a primary".to_owned()));
-    }
-    let mut has_successor = false;
-    for replica in group.replicas.iter().filter(|replica| replica.is_connected) {
-        let info = Instance::at(config, replica.place()).info().await;
-        has_successor |= info.map_or(replica.is_up(), |info| info.priority != Some(0));
-    }
-    if !has_successor {
-        return Ok(Progress::Impossible(NO_SUCCESSOR));
-    }
-    let reply = nodes.fail_over(&["COORDINATED"]).await?;
-    Ok(Progress::Pending(
-        reply
-            .err()
-            .unwrap_or_else(|| "the switchover has not finished".to_owned()),
-    ))
+struct Handover<'a, 'shared> {
+    config: &'a RunConfig,
+    me: &'shared StartReport,
+    nodes: &'shared Mutex<Nodes<'a>>,
+    settings: &'shared SavedSettings<'shared>,
+    own: Instance<'a>,
 }
 
-/// Keeps the priority of a stopping instance out of `redis.conf`, which the nodes rewrite when they change its role.
-/// With a priority of 0 there, the instance would never be promoted again. The file is also repaired when this is
-/// dropped, because Redis can die at any time.
-pub(crate) struct SavedPriority<'a>(pub(crate) &'a RedisCommand);
+impl Handover<'_, '_> {
+    /// Changes a setting of Redis for the rest of this process.
+    async fn set(&mut self, name: &'static str, value: &str) -> anyhow::Result<()> {
+        self.settings.save(name);
+        self.own.call(&["CONFIG", "SET", name, value]).await.map(drop)
+    }
 
-impl SavedPriority<'_> {
-    pub(crate) fn restore(&self) {
-        let original = self.0.get("replica-priority").unwrap_or("100");
-        let saved = RedisCommand::read(self.0.words.clone());
-        let is_changed = original != "0" && saved.is_ok_and(|saved| saved.get("replica-priority") == Some("0"));
-        let Some(file) = self.0.file.filter(|_| is_changed) else {
-            return;
+    /// `own` is `None` if Redis does not respond to this process. It may still serve clients.
+    async fn request_switchover(&mut self, own: Option<InstanceInfo>) -> anyhow::Result<Progress> {
+        let Some(group) = self.nodes.lock().await.group().await? else {
+            return Ok(Progress::Impossible("the nodes do not have the group"));
         };
-        if let Err(error) = replace_setting(Path::new(&self.0.words[file]), "replica-priority", original) {
-            warn!(target: LOG, %error, "cannot restore replica-priority in the configuration file");
+        if own.is_none() && !group.primary.is(self.me) {
+            return Ok(Progress::Replica);
+        }
+        if group.is_promoting
+            || own
+                .as_ref()
+                .is_some_and(|own| own.run_id.as_str() != group.primary.run_id)
+        {
+            return Ok(Progress::Pending("the nodes have not settled on a primary".to_owned()));
+        }
+        // An operator may be restarting the primary from a backup, which a successor would overwrite.
+        if !group.is_managed {
+            return Ok(Progress::Impossible("automatic failover is off"));
+        }
+        let mut successors = Vec::new();
+        for replica in group.replicas.iter().filter(|replica| replica.is_connected) {
+            match Instance::at(self.config, replica.place()).info().await {
+                Ok(info) if info.priority != Some(0) => {
+                    successors.push(Some(info.memory).filter(|_| replica.can_take_over()))
+                }
+                Err(_) if replica.is_up() => successors.push(None),
+                _ => {}
+            }
+        }
+        if successors.is_empty() {
+            return Ok(Progress::Impossible(NO_SUCCESSOR));
+        }
+        let Err(refusal) = self.nodes.lock().await.fail_over(&["COORDINATED"]).await? else {
+            return Ok(Progress::Pending("the switchover has not finished".to_owned()));
+        };
+        let limit = own.and_then(|own| smaller_cache(own.memory, &successors));
+        if let Some(limit) = limit.filter(|_| ErrorReplyKind::of(&refusal) == ErrorReplyKind::NoGoodReplica) {
+            info!(target: LOG, limit, "every replica has a smaller maxmemory: evicting keys to hand over");
+            self.set("maxmemory", &limit.to_string()).await?;
+        }
+        Ok(Progress::Pending(refusal))
+    }
+}
+
+/// Returns the largest `maxmemory` of the successors, if they are all caches with less than this one. A switchover refuses to evict keys,
+/// but the failover that would follow instead evicts them too, and loses the last writes.
+fn smaller_cache(own: MemorySizes, successors: &[Option<MemorySizes>]) -> Option<u64> {
+    let is_smaller = |its: &MemorySizes| its.evicts && its.limit > 0 && (own.limit == 0 || its.limit < own.limit);
+    let limits = successors.iter().map(|its| Some(its.filter(is_smaller)?.limit));
+    limits
+        .collect::<Option<Vec<_>>>()
+        .filter(|_| own.evicts)?
+        .into_iter()
+        .max()
+}
+
+/// Keeps the settings of a stopping instance out of `redis.conf`, which the nodes rewrite when they change its role. With a priority of 0
+/// there, the instance would never be promoted again. The file is also repaired when this is dropped, because Redis can die at any time.
+pub(crate) struct SavedSettings<'a> {
+    redis: &'a RedisCommand,
+    /// Each name with its value in the file before the change.
+    saved: RefCell<Vec<(&'static str, Option<String>)>>,
+}
+
+impl<'a> SavedSettings<'a> {
+    pub(crate) fn new(redis: &'a RedisCommand) -> Self {
+        let saved = RefCell::default();
+        Self { redis, saved }
+    }
+
+    fn in_file(&self, name: &str) -> Option<String> {
+        let now = RedisCommand::read(self.redis.words.clone()).ok()?;
+        now.get(name).map(str::to_owned)
+    }
+
+    fn save(&self, name: &'static str) {
+        let mut saved = self.saved.borrow_mut();
+        if saved.iter().all(|(known, _)| *known != name) {
+            saved.push((name, self.in_file(name)));
+        }
+    }
+
+    pub(crate) fn restore(&self) {
+        let Some(file) = self.redis.file else { return };
+        for (name, value) in self
+            .saved
+            .borrow()
+            .iter()
+            .filter(|(name, value)| self.in_file(name) != *value)
+        {
+            if let Err(error) = replace_setting(Path::new(&self.redis.words[file]), name, value.as_deref()) {
+                warn!(target: LOG, %error, "cannot restore {name} in the configuration file");
+            }
         }
     }
 }
 
-impl Drop for SavedPriority<'_> {
+impl Drop for SavedSettings<'_> {
     fn drop(&mut self) {
         self.restore();
     }
@@ -158,16 +266,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_priority_of_zero_stays_in_the_file_only_if_it_was_there_at_the_start() {
-        for (line, priority) in [("", "100"), ("slave-priority 7\n", "7"), ("replica-priority 0\n", "0")] {
+    fn a_priority_of_zero_stays_in_the_file_only_if_it_was_there_before() {
+        for (line, priority) in [
+            ("", None),
+            ("slave-priority 7\n", Some("7")),
+            ("replica-priority 0\n", Some("0")),
+        ] {
             let file = tempfile::NamedTempFile::new().unwrap();
             let read =
                 || RedisCommand::read(vec!["redis-server".to_owned(), file.path().display().to_string()]).unwrap();
             std::fs::write(&file, line).unwrap();
             let at_start = read();
+            let settings = SavedSettings::new(&at_start);
+            settings.save("replica-priority");
             std::fs::write(&file, "replica-priority 0\n").unwrap();
-            drop(SavedPriority(&at_start));
-            assert_eq!(read().get("replica-priority"), Some(priority));
+            drop(settings);
+            assert_eq!(read().get("replica-priority"), priority);
         }
+    }
+
+    #[test]
+    fn a_primary_evicts_only_for_successors_that_are_all_smaller_caches() {
+        let memory = |limit, evicts| MemorySizes {
+            limit,
+            evicts,
+            ..MemorySizes::default()
+        };
+        let cache = |limit| Some(memory(limit, true));
+        assert_eq!(smaller_cache(memory(20, true), &[cache(5), cache(10)]), Some(10));
+        assert_eq!(smaller_cache(memory(20, true), &[cache(5), cache(20)]), None);
+        assert_eq!(smaller_cache(memory(20, true), &[cache(5), None]), None);
+        assert_eq!(smaller_cache(memory(20, true), &[Some(memory(5, false))]), None);
+        assert_eq!(smaller_cache(memory(20, false), &[cache(5)]), None);
     }
 }

@@ -9,7 +9,7 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_model::split_http_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::{LOG, sleep_ms};
 
@@ -23,6 +23,10 @@ struct Readiness {
     /// `Err` has the reason why the instance is not ready; `None` before the first check.
     state: Option<Result<(), String>>,
     is_stopping: bool,
+    /// Why the last answer of the nodes no longer holds.
+    isolation: Option<String>,
+    /// Why Redis should be restarted.
+    hang: Option<String>,
 }
 
 #[derive(Clone, Default)]
@@ -42,11 +46,27 @@ impl Health {
         readiness.state = Some(state);
     }
 
-    pub(crate) fn set_stopping(&self) {
-        *lock(&self.0) = Readiness {
-            state: Some(Err("stopping".to_owned())),
-            is_stopping: true,
-        };
+    /// Returns whether the instance was stopping already.
+    pub(crate) fn set_stopping(&self) -> bool {
+        let mut readiness = lock(&self.0);
+        readiness.state = Some(Err("stopping".to_owned()));
+        std::mem::replace(&mut readiness.is_stopping, true)
+    }
+
+    pub(crate) fn set_isolation(&self, reason: Option<String>) {
+        let before = std::mem::replace(&mut lock(&self.0).isolation, reason.clone());
+        match (before, reason) {
+            (None, Some(reason)) => warn!(target: LOG, "not ready, and not forwarding: {reason}"),
+            (Some(_), None) => info!(target: LOG, "forwarding again"),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn set_hang(&self, reason: Option<String>) {
+        let before = std::mem::replace(&mut lock(&self.0).hang, reason.clone());
+        if let (None, Some(reason)) = (before, reason) {
+            warn!(target: LOG, "not live: {reason}");
+        }
     }
 
     pub(crate) async fn serve(self, listener: Listener, tasks: Tasks) {
@@ -81,11 +101,15 @@ impl Health {
     /// Like a node's probes, these depend on no header: neither on `Host` nor on credentials.
     fn response(&self, method: &str, target: &str) -> String {
         let (_, target) = split_http_target(target);
-        let state = lock(&self.0).state.clone().unwrap_or(Err("starting".to_owned()));
-        let (status, body) = match (target.split('?').next().unwrap_or_default(), state) {
-            ("/live", _) => ("200 OK", "live".to_owned()),
-            ("/ready", Ok(())) => ("200 OK", "ready".to_owned()),
-            ("/ready", Err(reason)) => ("503 Service Unavailable", reason),
+        let readiness = lock(&self.0);
+        let unready = || readiness.state.clone().unwrap_or(Err("starting".to_owned())).err();
+        let answer = |fault: Option<String>, word: &str| match fault {
+            Some(reason) => ("503 Service Unavailable", reason),
+            None => ("200 OK", word.to_owned()),
+        };
+        let (status, body) = match target.split('?').next().unwrap_or_default() {
+            "/live" => answer(readiness.hang.clone(), "live"),
+            "/ready" => answer(readiness.isolation.clone().or_else(unready), "ready"),
             _ => ("404 Not Found", "the paths are /ready and /live".to_owned()),
         };
         let length = body.len() + 1;
@@ -111,5 +135,17 @@ mod tests {
         assert!(ready.starts_with("HTTP/1.1 200 "), "{ready}");
         assert_eq!(health.response("OPTIONS", "http://shop-0:9122/ready?a"), ready);
         assert_eq!(health.response("HEAD", "/ready") + "ready\n", ready);
+    }
+
+    #[test]
+    fn isolation_fails_only_readiness_and_a_hang_only_liveness() {
+        let health = Health::default();
+        let passes = || ["/ready", "/live"].map(|path| health.response("GET", path).starts_with("HTTP/1.1 200 "));
+        health.set(Ok(()));
+        health.set_isolation(Some("cut off".to_owned()));
+        assert_eq!(passes(), [false, true]);
+        health.set_isolation(None);
+        health.set_hang(Some("silent".to_owned()));
+        assert_eq!(passes(), [true, false]);
     }
 }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use cfgserver_client::ask::request;
-use cfgserver_client::replies::Info;
+use cfgserver_io::secret::Secret;
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, HostPort};
+use cfgserver_model::{Address, HostPort, InstanceInfo};
 use cfgserver_redis::{Link, LinkError, auth_request};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
@@ -14,29 +15,13 @@ use crate::RunConfig;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The parts of an instance's `INFO` that decide about roles.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct InstanceInfo {
-    pub(crate) run_id: String,
-    pub(crate) is_primary: bool,
-    pub(crate) is_loading: bool,
-    pub(crate) has_keys: bool,
-    /// What a replica replicates from, if that is an IP address.
-    pub(crate) source: Option<Address>,
-    pub(crate) is_link_up: bool,
-    pub(crate) offset: u64,
-    /// Whether this process has ever been connected to its primary.
-    pub(crate) was_linked: bool,
-    pub(crate) priority: Option<u64>,
-    /// The announced addresses of the connected replicas.
-    pub(crate) replicas: Vec<HostPort>,
-}
-
 /// A connection to an instance, which is opened again after a failure.
 pub(crate) struct Instance<'a> {
     config: &'a RunConfig,
     place: HostPort,
     link: Option<Link>,
+    /// The passwords to try, if not those of the options.
+    passwords: Option<Vec<Option<Secret>>>,
 }
 
 impl<'a> Instance<'a> {
@@ -45,7 +30,14 @@ impl<'a> Instance<'a> {
             config,
             place,
             link: None,
+            passwords: None,
         }
+    }
+
+    /// Logs in with this password alone, or not at all.
+    pub(crate) fn with_password(self, password: Option<Secret>) -> Self {
+        let passwords = Some(vec![password]);
+        Self { passwords, ..self }
     }
 
     /// The supervised process. It is not reached by its name, which may still lead to its predecessor.
@@ -70,7 +62,7 @@ impl<'a> Instance<'a> {
             user, password, tls, ..
         } = self.config;
         let mut outcome = Ok(Reply::Null);
-        for password in password.candidates() {
+        for password in self.passwords.clone().unwrap_or_else(|| password.candidates()) {
             let login = password.and_then(|password| auth_request(user, password.bytes()));
             let link = Link::dial(&self.place, tls.as_ref(), login, TIMEOUT).await?;
             outcome = self.exchange(link, words).await;
@@ -93,36 +85,44 @@ impl<'a> Instance<'a> {
 
     pub(crate) async fn info(&mut self) -> anyhow::Result<InstanceInfo> {
         let reply = self.call(&["INFO"]).await?;
-        let info = Info::parse(&reply)?;
-        let is_link_up = info.get("master_link_status") == Some("up");
-        let is_keyspace = |line: &str| line.starts_with("db") && line.contains(":keys=");
-        Ok(InstanceInfo {
-            run_id: info.get("run_id").unwrap_or_default().to_owned(),
-            is_primary: info.get("role") == Some("master"),
-            is_loading: info.number("loading") == Some(1),
-            has_keys: reply.as_text().is_some_and(|text| text.lines().any(is_keyspace)),
-            source: info
-                .get("master_host")
-                .zip(info.get("master_port"))
-                .and_then(|(ip, port)| Address::parse(ip, port).ok()),
-            is_link_up,
-            offset: info.number("master_repl_offset").unwrap_or(0),
-            // Redis reports -1 for a link that was never up.
-            was_linked: is_link_up || info.number("master_link_down_since_seconds").is_some(),
-            priority: info.number("slave_priority"),
-            replicas: (0..)
-                .map_while(|index| info.get(&format!("slave{index}")))
-                .filter_map(replica_address)
-                .collect(),
-        })
+        Ok(parse_info(reply.as_text().context("INFO is not a text")?.as_bytes())?)
+    }
+
+    pub(crate) async fn setting(&mut self, name: &str) -> anyhow::Result<String> {
+        let reply = self.call(&["CONFIG", "GET", name]).await?;
+        Ok(reply
+            .value(name)
+            .and_then(Reply::as_text)
+            .unwrap_or_default()
+            .to_owned())
     }
 }
 
-/// Reads a line such as `ip=10.0.0.2,port=6379,state=online`.
-fn replica_address(line: &str) -> Option<HostPort> {
-    let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
-    let (host, port) = (field("ip=")?.to_owned(), field("port=")?.parse().ok()?);
-    Some(HostPort { host, port })
+/// Returns the announced addresses of a primary's connected replicas.
+pub(crate) fn listed_replicas(primary: &InstanceInfo) -> Vec<HostPort> {
+    let by_address = primary.replicas.iter().map(|line| place(line.address));
+    let by_name = primary.named_replicas.iter().map(|line| HostPort {
+        host: line.host.to_string(),
+        port: line.port,
+    });
+    by_address.chain(by_name).collect()
+}
+
+pub(crate) fn place(address: Address) -> HostPort {
+    HostPort {
+        host: address.ip.to_string(),
+        port: address.port,
+    }
+}
+
+/// Whether the server has sent nothing, not even an error.
+pub(crate) fn is_silence(fault: &anyhow::Error) -> bool {
+    fault.is::<LinkError>() && !is_auth_error(fault)
+}
+
+/// Whether the host is up, and nothing listens at the port.
+pub(crate) fn is_refusal(fault: &anyhow::Error) -> bool {
+    matches!(fault.downcast_ref(), Some(LinkError::Refused))
 }
 
 pub(crate) fn is_auth_error(fault: &anyhow::Error) -> bool {

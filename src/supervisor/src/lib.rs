@@ -4,8 +4,9 @@
 //! startup    asks the nodes for the role, before Redis listens
 //! process    starts Redis, and passes on signals and the exit code
 //! monitor    tracks the group --> forward: TCP to the primary
-//!                             --> health:  /ready and /live
-//! handover   at SIGTERM, moves the primary away first
+//! isolation  the same without nodes  --> health:  /ready and /live
+//! upkeep     watches Redis, and passes on renewed certificates and passwords
+//! handover   moves the primary away: before SIGTERM, and after a crash
 //! ```
 //!
 //! It only asks: the leader makes every decision about roles. This crate keeps no state of its own.
@@ -15,12 +16,15 @@ mod group;
 mod handover;
 mod health;
 mod instance;
+mod isolation;
 mod monitor;
 mod nodes;
 mod password;
 mod process;
 mod redis_config;
+mod redis_files;
 mod startup;
+mod upkeep;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -35,10 +39,13 @@ use cfgserver_io::watch;
 use cfgserver_model::{DurationMs, GroupName, HostPort};
 pub use password::Password;
 pub use redis_config::RedisCommand;
+use tokio::sync::Mutex;
 use tracing::info;
 
 use crate::health::Health;
+use crate::nodes::Nodes;
 use crate::process::{RedisProcess, Signals};
+use crate::upkeep::Upkeep;
 
 /// The target of this crate's log lines.
 const LOG: &str = "cfgserver::run";
@@ -86,33 +93,57 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         let forwarding = forward::serve(listener, forwarded, config.connections_max, tasks.clone());
         tasks.spawn("forward", forwarding);
     }
-    let role = tokio::select! {
+    if let Some(tls) = config.tls.as_ref().or(config.nodes.login.tls.as_ref()) {
+        tasks.spawn(
+            "certificates",
+            tls.certificates().clone().watch_files(clock, tasks.stopping()),
+        );
+    }
+    config.redis.check_acl_file(config.password.initial.is_some())?;
+    // All requests share one connection, which still works while DNS does not.
+    let nodes = Mutex::new(Nodes::new(config));
+    let (me, role) = tokio::select! {
         () = signals.stop() => return Ok(0),
-        role = startup::find_role(config, &health, clock) => role,
+        found = startup::find_role(config, &nodes, &health, clock) => found,
     };
+    let upkeep = Upkeep::new(config);
     let mut redis = RedisProcess::start(config, &role, clock).await?;
     let stopping = async {
         signals.forward_until_stop(redis.pid).await;
         info!(target: LOG, "stopping");
         health.set_stopping();
-        let priority = handover::SavedPriority(&config.redis);
+        let settings = handover::SavedSettings::new(&config.redis);
         tokio::select! {
-            () = handover::prepare_to_stop(config, clock) => {}
+            () = handover::prepare_to_stop(config, &me, &nodes, &settings, clock) => {}
             () = signals.forward_until_stop(redis.pid) => {}
         }
-        // Restore the priority now rather than on drop: this process may be killed while Redis saves its data.
-        priority.restore();
+        // Restore the settings now rather than on drop: this process may be killed while Redis saves its data.
+        settings.restore();
         loop {
             process::terminate(redis.pid);
             signals.forward_until_stop(redis.pid).await;
         }
     };
-    let status = tokio::select! {
-        status = redis.child.wait() => status?,
+    let ended = tokio::select! {
+        status = redis.child.wait() => Ok(status?),
+        fault = upkeep.run(&health, clock) => Err(fault),
         never = stopping => never,
-        never = monitor::track_group(config, &primary, &health, clock) => match never {},
+        never = monitor::track_group(config, &nodes, &primary, &health, clock) => match never {},
     };
-    Ok(redis.exit_code(status))
+    let was_stopping = health.set_stopping();
+    let status = match ended {
+        Ok(status) => status,
+        Err(fault) => {
+            process::terminate(redis.pid);
+            redis.child.wait().await?;
+            return Err(fault);
+        }
+    };
+    let code = redis.finish(status);
+    if !was_stopping {
+        handover::report_exit(config, &me, &nodes, clock).await;
+    }
+    Ok(code)
 }
 
 async fn sleep_ms(ms: DurationMs) {

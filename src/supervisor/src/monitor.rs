@@ -1,18 +1,23 @@
 //! Tracks the group while Redis runs: for forwarding, for readiness, and to tell the nodes what only
 //! this process knows.
 
+mod passwords;
+
+use std::cell::RefCell;
 use std::convert::Infallible;
 
 use anyhow::{Context, bail, ensure};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::watch;
-use cfgserver_model::{Address, DurationMs, Instant};
-use tokio::sync::Notify;
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, Role};
+use passwords::PasswordRollout;
+use tokio::sync::{Mutex, Notify};
 use tracing::{info, warn};
 
-use crate::group::{Group, resolve};
+use crate::group::{Group, Member, resolve};
 use crate::health::Health;
-use crate::instance::{Instance, InstanceInfo};
+use crate::instance::Instance;
+use crate::isolation::{self, Contact};
 use crate::nodes::Nodes;
 use crate::{LOG, RunConfig, sleep_ms};
 
@@ -22,39 +27,56 @@ pub(crate) const POLL_MS: DurationMs = 1_000;
 const FIRST_POLL_MS: DurationMs = 10;
 /// How long the nodes may take to see a new process. Until then their errors are about its predecessor.
 const UNKNOWN_MS_MAX: DurationMs = 5_000;
+/// How long the nodes must have missed a member's new process before its password may be the reason.
+const OFFER_PASSWORD_MS: DurationMs = 2_000;
 
-/// Publishes the primary's address and this instance's readiness. While no node answers, the last
-/// address stays.
-pub(crate) async fn track_group(
-    config: &RunConfig,
+/// Publishes the primary's address and this instance's readiness. While no node answers, [`isolation`] does.
+pub(crate) async fn track_group<'a>(
+    config: &'a RunConfig,
+    nodes: &Mutex<Nodes<'a>>,
     primary: &watch::Sender<Option<Address>>,
     health: &Health,
     clock: Clock,
 ) -> Infallible {
-    let switched = Notify::new();
+    let (switched, last) = (Notify::new(), RefCell::new(None));
     let mut monitor = Monitor {
         config,
         clock,
-        nodes: Nodes::new(config),
+        nodes,
         own: Instance::own(config),
         unknown_since: None,
         unresolved_since: None,
+        passwords: PasswordRollout::default(),
     };
     let polling = async {
         let (mut delay_ms, mut has_nodes) = (FIRST_POLL_MS, true);
         loop {
-            match monitor.nodes.group().await {
+            let (answer, are_nodes_down) = {
+                let mut nodes = nodes.lock().await;
+                (nodes.group().await, nodes.are_down)
+            };
+            match answer {
                 Ok(group) => {
                     has_nodes = true;
+                    last.replace(group.clone().map(|group| Contact {
+                        group,
+                        at: clock.now(),
+                        are_nodes_down,
+                    }));
                     if let Some(address) = group.as_ref().map(|group| group.primary.address) {
                         primary.send_if_modified(|known| known.replace(address) != Some(address));
+                        health.set_isolation(None);
                     }
                     monitor.check(group.as_ref(), health).await;
                 }
-                Err(fault) if std::mem::take(&mut has_nodes) => {
-                    warn!(target: LOG, "keeping the last primary: {fault:#}")
+                Err(fault) => {
+                    if let Some(contact) = last.borrow_mut().as_mut() {
+                        contact.are_nodes_down |= are_nodes_down;
+                    }
+                    if std::mem::take(&mut has_nodes) {
+                        warn!(target: LOG, "keeping the last primary while its replicas follow it: {fault:#}");
+                    }
                 }
-                Err(_) => {}
             }
             delay_ms = tokio::select! {
                 () = switched.notified() => FIRST_POLL_MS,
@@ -64,31 +86,36 @@ pub(crate) async fn track_group(
     };
     tokio::select! {
         never = polling => never,
+        never = isolation::watch(config, &last, primary, health, clock) => never,
         never = Nodes::new(config).watch_switches(&switched) => never,
     }
 }
 
-struct Monitor<'a> {
+struct Monitor<'a, 'nodes> {
     config: &'a RunConfig,
     clock: Clock,
-    nodes: Nodes<'a>,
+    nodes: &'nodes Mutex<Nodes<'a>>,
     own: Instance<'a>,
     /// Since when the nodes have not listed this process.
     unknown_since: Option<Instant>,
     /// Since when the names of all dead replicas have been missing from DNS.
     unresolved_since: Option<Instant>,
+    passwords: PasswordRollout,
 }
 
-impl Monitor<'_> {
+impl Monitor<'_, '_> {
     async fn check(&mut self, group: Option<&Group>, health: &Health) {
         let info = self.own.info().await.context("Redis does not respond");
         let ready = match (info, group) {
             (Err(fault), _) => Err(fault),
-            (Ok(info), Some(group)) => self.check_membership(group, &info).await,
+            (Ok(info), Some(group)) => {
+                self.passwords.advance(self.config, self.nodes, group).await;
+                self.check_membership(group, &info).await
+            }
             // The nodes have lost the group. Leave the health unchanged, so that this instance keeps serving.
-            (Ok(info), None) if !info.is_primary || self.config.first.is_none() => return,
+            (Ok(info), None) if info.role != Role::Primary || self.config.first.is_none() => return,
             (Ok(_), None) => {
-                let created = self.nodes.create_group().await;
+                let created = self.nodes.lock().await.create_group(&self.config.name).await;
                 return match created {
                     Ok(()) => info!(target: LOG, "the nodes had lost the group: registered this primary again"),
                     Err(fault) => warn!(target: LOG, "{fault:#}"),
@@ -100,9 +127,10 @@ impl Monitor<'_> {
 
     /// Succeeds if this very process is the primary or could be promoted.
     async fn check_membership(&mut self, group: &Group, info: &InstanceInfo) -> anyhow::Result<()> {
-        ensure!(!info.is_loading, "Redis is loading its data");
+        ensure!(!info.loading, "Redis is loading its data");
         let unknown_since = self.unknown_since.take();
-        if group.primary.run_id == info.run_id {
+        let is_this = |member: &Member| member.run_id == info.run_id.as_str();
+        if is_this(&group.primary) {
             ensure!(
                 group.primary.last_error.is_empty() || !group.primary.is_down,
                 "{}",
@@ -111,31 +139,35 @@ impl Monitor<'_> {
             self.forget_removed_replicas(group).await;
             return Ok(());
         }
-        if let Some(replica) = group.replicas.iter().find(|replica| replica.run_id == info.run_id) {
+        if let Some(replica) = group.replicas.iter().find(|replica| is_this(replica)) {
             // During a failover even an ineligible replica stays ready, because it still forwards to the primary.
             ensure!(
-                replica.unfit.is_empty() || group.is_promoting,
+                replica.can_take_over() || group.is_promoting,
                 "this replica could not be promoted: {}",
                 replica.unfit
             );
             return Ok(());
         }
-        let since = *self.unknown_since.insert(unknown_since.unwrap_or(self.clock.now()));
-        let is_overdue = self.clock.now().since(since) >= UNKNOWN_MS_MAX;
+        let unknown_ms = self
+            .clock
+            .now()
+            .since(*self.unknown_since.insert(unknown_since.unwrap_or(self.clock.now())));
         let is_own =
             |name: &str, port| port == self.config.name.port && name.eq_ignore_ascii_case(&self.config.name.host);
-        let mut members = group.replicas.iter().chain([&group.primary]);
-        let record = members.find(|member| {
+        let record = group.members().find(|member| {
             is_own(&member.host_name, member.address.port) || is_own(&member.place().host, member.address.port)
         });
-        if let Some(record) = record.filter(|record| is_overdue && !record.last_error.is_empty()) {
+        if record.is_some() && unknown_ms >= OFFER_PASSWORD_MS {
+            self.passwords.offer(self.config, self.nodes).await?;
+        }
+        if let Some(record) = record.filter(|record| unknown_ms >= UNKNOWN_MS_MAX && !record.last_error.is_empty()) {
             bail!(
                 "the nodes cannot monitor this instance at {}: {}",
                 record.address,
                 record.last_error
             );
         }
-        if record.is_none() && !info.is_primary && group.primary.is_up() {
+        if record.is_none() && info.role != Role::Primary && group.primary.is_up() {
             self.introduce(group, info).await?;
         }
         bail!("the nodes have not seen this process yet")
@@ -146,20 +178,20 @@ impl Monitor<'_> {
         let is_chained = group
             .replicas
             .iter()
-            .any(|replica| Some(replica.address) == info.source);
-        if info.source == Some(group.primary.address) || info.is_link_up && !is_chained {
+            .any(|replica| Some(replica.address) == info.primary);
+        if info.primary == Some(group.primary.address) || info.primary_link_up && !is_chained {
             return Ok(());
         }
         let primary = group.primary.place();
         let its = Instance::at(self.config, primary.clone()).info().await;
         let its = its.with_context(|| format!("cannot query the primary at {primary}"))?;
         ensure!(
-            its.has_keys || !info.has_keys,
+            its.keys > 0 || info.keys == 0,
             "this instance has keys, and the primary at {primary} has none. To discard them: REPLICAOF {} {}",
             primary.host,
             primary.port
         );
-        if its.run_id == group.primary.run_id {
+        if its.run_id.as_str() == group.primary.run_id {
             self.own
                 .call(&["REPLICAOF", &primary.host, &primary.port.to_string()])
                 .await?;
@@ -174,7 +206,7 @@ impl Monitor<'_> {
         };
         let since = self.unresolved_since.take().unwrap_or(self.clock.now());
         let dead = Vec::from_iter(group.replicas.iter().filter(|replica| replica.is_down));
-        let has_healthy = group.replicas.iter().any(|replica| replica.unfit.is_empty());
+        let has_healthy = group.replicas.iter().any(Member::can_take_over);
         if dead.is_empty() || !has_healthy || group.has_failover {
             return;
         }
@@ -188,7 +220,7 @@ impl Monitor<'_> {
             return;
         }
         let names = Vec::from_iter(dead.iter().map(|replica| replica.host_name.as_str())).join(", ");
-        match self.nodes.forget_dead_replicas().await {
+        match self.nodes.lock().await.forget_dead_replicas().await {
             Ok(()) => info!(target: LOG, names, "forgot replicas whose names no longer exist"),
             Err(fault) => warn!(target: LOG, names, "cannot forget replicas: {fault:#}"),
         }

@@ -8,13 +8,17 @@ use cfgserver_client::ask::{NodeClient, NodeResult, parse_document, request};
 use cfgserver_client::login::error_text;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::Info;
+use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{HostPort, StartReport, StartRole};
+use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::group::Group;
+use crate::instance::is_refusal;
+use crate::password::{as_word, grant};
 use crate::{LOG, RunConfig, sleep_ms};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,6 +41,8 @@ pub(crate) struct Nodes<'a> {
     count: u64,
     /// Whether the nodes have denied `CFG START`.
     was_denied: bool,
+    /// Whether every address refused the connection at the last query, so that no node is running.
+    pub(crate) are_down: bool,
 }
 
 impl<'a> Nodes<'a> {
@@ -49,32 +55,24 @@ impl<'a> Nodes<'a> {
             unreachable: None,
             count: 1,
             was_denied: false,
+            are_down: false,
         }
     }
 
     /// Takes the open connection, or connects to the next node. The caller puts it back unless it fails.
     async fn connect(&mut self) -> anyhow::Result<NodeClient> {
+        if let Some(leader) = self.redirect.take() {
+            match self.dial(&leader).await {
+                Ok(node) => self.connection = Some(node),
+                Err(_) => self.unreachable = Some(leader),
+            }
+        }
         if let Some(open) = self.connection.take() {
             return Ok(open);
         }
-        let leader = self.redirect.take();
-        let mut node = match &leader {
-            Some(leader) => self
-                .dial(leader)
-                .await
-                .inspect_err(|_| self.unreachable = Some(leader.clone()))?,
-            None => {
-                let addresses = &self.config.nodes.addresses;
-                self.attempts += 1;
-                self.dial(&addresses[self.attempts % addresses.len()]).await?
-            }
-        };
-        let operator = Operator {
-            name: format!("run@{}", self.config.name),
-            reason: String::new(),
-        };
-        operator.identify(&mut node.link, QUERY_TIMEOUT).await;
-        Ok(node)
+        let addresses = &self.config.nodes.addresses;
+        self.attempts += 1;
+        self.dial(&addresses[self.attempts % addresses.len()]).await
     }
 
     async fn dial(&self, place: &HostPort) -> anyhow::Result<NodeClient> {
@@ -84,20 +82,31 @@ impl<'a> Nodes<'a> {
         let round = self.attempts / nodes.addresses.len();
         nodes.login.password = passwords.swap_remove(round % passwords.len());
         let node = tokio::time::timeout(QUERY_TIMEOUT, NodeClient::connect_to(&nodes, place)).await;
-        node.unwrap_or_else(|_| Err(anyhow!("timed out")))
-            .with_context(|| place.to_string())
+        let node = node.unwrap_or_else(|_| Err(anyhow!("timed out")));
+        let mut node = node.with_context(|| place.to_string())?;
+        let operator = Operator {
+            name: format!("run@{}", self.config.name),
+            reason: String::new(),
+        };
+        operator.identify(&mut node.link, QUERY_TIMEOUT).await;
+        Ok(node)
     }
 
     /// Returns the group from the first node that can tell; `None` if the cluster does not have it.
     pub(crate) async fn group(&mut self) -> anyhow::Result<Option<Group>> {
-        let mut faults = Vec::new();
+        let (mut faults, mut refusals) = (Vec::new(), 0);
+        self.are_down = false;
         // Allow one extra attempt, because the first may fail on a cached connection that has been closed.
         for _ in 0..=self.config.nodes.addresses.len() {
             match self.ask_one().await {
                 Ok(group) => return Ok(group),
-                Err(fault) => faults.push(format!("{fault:#}")),
+                Err(fault) => {
+                    refusals = if is_refusal(&fault) { refusals + 1 } else { 0 };
+                    faults.push(format!("{fault:#}"));
+                }
             }
         }
+        self.are_down = refusals >= self.config.nodes.addresses.len();
         faults.sort();
         faults.dedup();
         bail!("cannot query the nodes: {}", faults.join("; "))
@@ -132,7 +141,7 @@ impl<'a> Nodes<'a> {
         let leader = info.get("raft_leader_address").and_then(|address| address.parse().ok());
         self.redirect = leader
             .filter(|leader| info.get("raft_role") != Some("leader") && Some(leader) != self.unreachable.as_ref());
-        self.connection = self.redirect.is_none().then_some(node);
+        self.connection = Some(node);
         Ok(group)
     }
 
@@ -182,10 +191,10 @@ impl<'a> Nodes<'a> {
         self.require(&["SENTINEL", "RESET", &pattern]).await
     }
 
-    /// Enables host names in the cluster if this instance needs them.
-    pub(crate) async fn enable_host_names(&mut self) -> anyhow::Result<()> {
+    /// Enables host names in the cluster if this instance, or the one at `name`, needs them.
+    pub(crate) async fn enable_host_names(&mut self, name: &HostPort) -> anyhow::Result<()> {
         let needed = [
-            ("resolve-hostnames", self.config.name.ip().is_none()),
+            ("resolve-hostnames", name.ip().is_none()),
             ("announce-hostnames", self.config.announces_hostnames),
         ];
         for (setting, _) in needed.into_iter().filter(|(_, is_needed)| *is_needed) {
@@ -199,32 +208,48 @@ impl<'a> Nodes<'a> {
 
     /// Applies the settings of `--set` to the existing group.
     pub(crate) async fn apply_settings(&mut self) -> anyhow::Result<()> {
-        let config = self.config;
-        if config.settings.is_empty() {
+        let settings = self.config.settings.iter();
+        let words = Vec::from_iter(settings.flat_map(|(name, value)| [name.as_str(), value]));
+        if words.is_empty() {
             return Ok(());
         }
-        let mut words = vec!["SENTINEL", "SET", config.group.as_str()];
-        words.extend(config.settings.iter().flat_map(|(name, value)| [name.as_str(), value]));
-        self.require(&words).await.context("cannot apply --set")
+        self.set(&words).await.context("cannot apply --set")
     }
 
-    /// Creates the group with this instance as its primary.
-    pub(crate) async fn create_group(&mut self) -> anyhow::Result<()> {
-        self.enable_host_names().await?;
+    /// Changes settings of the group, given as names and values.
+    pub(crate) async fn set(&mut self, settings: &[&str]) -> anyhow::Result<()> {
+        let words = ["SENTINEL", "SET", self.config.group.as_str()];
+        self.require(&[&words, settings].concat()).await
+    }
+
+    /// Lets this process's user log in on the nodes with one more password, unless it can already. Returns whether it could not.
+    pub(crate) async fn grant_own_password(&mut self, password: &Secret) -> anyhow::Result<bool> {
+        let mut login = self.config.nodes.login.clone();
+        login.password = Some(password.clone());
+        let node = self.connect().await?;
+        let place = node.address.clone();
+        self.connection = Some(node);
+        match login
+            .dial(&place, QUERY_TIMEOUT)
+            .await?
+            .call(&[request(&["PING"])], QUERY_TIMEOUT)
+            .await
+        {
+            Err(LinkError::Auth(_)) => {}
+            reply => return Ok(reply.map(|_| false)?),
+        }
+        let words = grant(&login.user, password);
+        self.require(&words.each_ref().map(String::as_str)).await?;
+        Ok(true)
+    }
+
+    /// Creates the group with the instance at `primary`.
+    pub(crate) async fn create_group(&mut self, primary: &HostPort) -> anyhow::Result<()> {
+        self.enable_host_names(primary).await?;
         let config = self.config;
-        let (port, quorum) = (config.name.port.to_string(), (self.count / 2 + 1).to_string());
-        let password = config.password.candidates().pop().flatten();
-        let password = password
-            .as_ref()
-            .map(|password| String::from_utf8_lossy(password.bytes()));
-        let mut words = vec![
-            "CFG",
-            "MONITOR",
-            config.group.as_str(),
-            &config.name.host,
-            &port,
-            &quorum,
-        ];
+        let (port, quorum) = (primary.port.to_string(), (self.count / 2 + 1).to_string());
+        let password = config.password.candidates().pop().flatten().as_ref().map(as_word);
+        let mut words = vec!["CFG", "MONITOR", config.group.as_str(), &primary.host, &port, &quorum];
         words.extend(password.iter().flat_map(|password| ["auth-pass", password]));
         if !config.user.is_empty() {
             words.extend(["auth-user", &config.user]);

@@ -7,12 +7,14 @@ use std::process::{ExitStatus, Stdio};
 use anyhow::Context;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::{DurationMs, Instant, WriteMinimum};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::fs::Mode;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tracing::{info, warn};
 
+use crate::redis_files::quoted;
 use crate::startup::Role;
 use crate::{LOG, RunConfig};
 
@@ -32,7 +34,12 @@ impl RedisProcess {
         if redis.has_static_role {
             warn!(target: LOG, "ignoring replicaof in the configuration file: the nodes decide the role");
         }
+        let files = redis.clone();
+        if let Some(snapshot) = tokio::task::spawn_blocking(move || files.adopt_snapshot()).await?? {
+            info!(target: LOG, snapshot = %snapshot.display(), "there is no append-only file: Redis starts from a copy of the snapshot");
+        }
         let (mut words, mut input) = (redis.words.clone(), String::new());
+        let mut options_at = redis.options_at;
         match role {
             Role::Detached => {
                 info!(target: LOG, "starting Redis as a replica that waits for its primary");
@@ -58,6 +65,7 @@ impl RedisProcess {
                 // a later `replicaof no one` does not undo it, but makes Redis replicate from localhost.
                 if let Some(file) = redis.file.filter(|_| redis.get("replicaof").is_some()) {
                     words.remove(file);
+                    options_at = file;
                     input.push_str(&redis.file_without_role);
                 }
             }
@@ -74,7 +82,10 @@ impl RedisProcess {
         words.extend(own.map(str::to_owned));
         // Pass passwords on standard input, because every user can read a command line.
         input.push_str(&credentials(config));
-        words.extend((!input.is_empty()).then(|| "-".to_owned()));
+        // A file that an entrypoint's own arguments may follow: `-` would have to be the last one.
+        if !input.is_empty() {
+            words.splice(options_at..options_at, ["--include", "/dev/stdin"].map(str::to_owned));
+        }
 
         let (program, arguments) = words.split_first().context("no command to run")?;
         let mut command = Command::new(program);
@@ -83,6 +94,8 @@ impl RedisProcess {
         let mut child = command.spawn().with_context(|| format!("cannot start {program}"))?;
         let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         if let Some(mut stdin) = child.stdin.take() {
+            // An entrypoint may start Redis as another user, who must open the pipe again. No other process has a path to it.
+            _ = rustix::fs::fchmod(&stdin, Mode::from_raw_mode(0o644));
             // If Redis exits without reading this, its exit code says more than the broken pipe.
             _ = stdin.write_all(input.as_bytes()).await;
         }
@@ -95,7 +108,9 @@ impl RedisProcess {
     }
 
     /// Logs how Redis ended, and returns its exit code as a shell would.
-    pub(crate) fn exit_code(&self, status: ExitStatus) -> u8 {
+    pub(crate) fn finish(&self, status: ExitStatus) -> u8 {
+        // A forked child of a crashed Redis keeps its connections open, so that it would only seem to hang.
+        _ = kill_process_group(self.pid, Signal::KILL);
         if status.success() {
             info!(target: LOG, "Redis has exited");
         } else if self.clock.now().since(self.started) < STARTING_MS {
@@ -120,11 +135,9 @@ fn credentials(config: &RunConfig) -> String {
     let missing = settings
         .into_iter()
         .filter(|(name, _)| config.redis.get(name).is_none());
-    let line = |(name, value): (&str, &[u8])| {
-        let escaped: String = value.iter().map(|byte| format!("\\x{byte:02x}")).collect();
-        format!("{name} \"{escaped}\"\n")
-    };
-    missing.map(line).collect()
+    missing
+        .map(|(name, value)| format!("{name} {}\n", quoted(value)))
+        .collect()
 }
 
 pub(crate) fn terminate(pid: Pid) {

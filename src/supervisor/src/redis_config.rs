@@ -1,14 +1,12 @@
 //! The command that starts Redis, and the settings that it gives Redis by file and by arguments.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use cfgserver_io::secret::Secret;
-use cfgserver_model::DurationMs;
+use cfgserver_model::HostPort;
 use cfgserver_model::resp::split_line;
 
 /// Stops a file that includes itself.
@@ -23,10 +21,16 @@ pub struct RedisCommand {
     pub(crate) words: Vec<String>,
     /// The index of the configuration file in `words`.
     pub(crate) file: Option<usize>,
+    /// The index in `words` at which options may begin.
+    pub(crate) options_at: usize,
     /// The file's settings except `replicaof`, with includes expanded.
     pub(crate) file_without_role: String,
     /// Whether the file has a `replicaof` that `CONFIG REWRITE` did not append.
     pub(crate) has_static_role: bool,
+    /// The instance that the file's `replicaof` names.
+    pub(crate) source: Option<HostPort>,
+    /// Whether `requirepass` is one that `CONFIG REWRITE` has appended, and so is from an earlier start.
+    pub(crate) has_saved_password: bool,
     /// The last value of each setting.
     settings: BTreeMap<String, String>,
 }
@@ -49,6 +53,7 @@ impl RedisCommand {
             command.file = Some(program + 1);
             command.read_file(Path::new(file), 0)?;
         }
+        command.options_at = command.file.unwrap_or(program) + 1;
         while let Some(word) = arguments.next() {
             ensure!(
                 word != "-",
@@ -66,6 +71,7 @@ impl RedisCommand {
                 name != "replicaof",
                 "remove {word} from the command: the nodes decide the role"
             );
+            command.has_saved_password &= name != "requirepass";
             command.settings.insert(name, value.to_owned());
         }
         ensure!(
@@ -95,8 +101,19 @@ impl RedisCommand {
                 "include" if depth < INCLUDE_DEPTH_MAX && !value.contains(['*', '?', '[']) => {
                     self.read_file(Path::new(&value), depth + 1)?;
                 }
-                "replicaof" => self.has_static_role |= !is_appended,
+                "replicaof" => {
+                    self.has_static_role |= !is_appended;
+                    // Port 0 marks an instance that has stepped down: it still has a replica's data.
+                    let port = words.next().and_then(|port| port.parse().ok());
+                    self.source = port.map(|port| HostPort {
+                        host: value.clone(),
+                        port,
+                    });
+                }
                 _ => self.file_without_role.extend([line, "\n"]),
+            }
+            if name == "requirepass" {
+                self.has_saved_password = is_appended && depth == 0;
             }
             self.settings.insert(name, value);
         }
@@ -107,7 +124,7 @@ impl RedisCommand {
         self.settings.get(name).map(String::as_str)
     }
 
-    fn is_on(&self, name: &str) -> bool {
+    pub(crate) fn is_on(&self, name: &str) -> bool {
         self.get(name).is_some_and(|value| value.eq_ignore_ascii_case("yes"))
     }
 
@@ -132,66 +149,14 @@ impl RedisCommand {
         self.is_on("appendonly") || !matches!(self.get("save"), Some("" | "\"\""))
     }
 
-    /// Returns the age of the newest file that Redis will load; `None` if it will start empty.
-    pub(crate) fn saved_ms(&self) -> Option<DurationMs> {
-        let path =
-            |name, default| PathBuf::from(self.get("dir").unwrap_or(".")).join(self.get(name).unwrap_or(default));
-        let files: Vec<PathBuf> = if self.is_on("appendonly") {
-            let parts = fs::read_dir(path("appenddirname", "appendonlydir"))
-                .into_iter()
-                .flatten()
-                .flatten();
-            parts
-                .map(|part| part.path())
-                .chain([path("appendfilename", "appendonly.aof")])
-                .collect()
-        } else {
-            self.is_persistent()
-                .then(|| path("dbfilename", "dump.rdb"))
-                .into_iter()
-                .collect()
-        };
-        // A file from the future, as on a volume with another clock, counts as new.
-        let age = |file: fs::Metadata| {
-            file.modified()
-                .ok()
-                .and_then(|at| at.elapsed().ok())
-                .unwrap_or_default()
-        };
-        let newest = files.iter().filter_map(|file| fs::metadata(file).ok()).map(age).min()?;
-        Some(DurationMs::try_from(newest.as_millis()).unwrap_or(DurationMs::MAX))
+    /// The folder against which Redis resolves relative paths.
+    pub(crate) fn dir(&self) -> &Path {
+        Path::new(self.get("dir").unwrap_or("."))
     }
-}
-
-/// Gives a setting another value in a configuration file. Like `CONFIG REWRITE`, it replaces the file atomically.
-pub(crate) fn replace_setting(file: &Path, name: &str, value: &str) -> io::Result<()> {
-    let (file, replacement) = (fs::canonicalize(file)?, format!("{name} {value}\n"));
-    let content = fs::read(&file)?;
-    let mut changed = Vec::new();
-    for line in content.split_inclusive(|byte| *byte == b'\n') {
-        let text = String::from_utf8_lossy(line);
-        let is_setting = text
-            .split_whitespace()
-            .next()
-            .is_some_and(|word| canonical(word) == name);
-        changed.extend(if is_setting { replacement.as_bytes() } else { line });
-    }
-    let draft = file.with_extension(format!("tmp-{}", std::process::id()));
-    // Create the draft with mode 0600, because the file can contain passwords.
-    let mut out = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&draft)?;
-    out.write_all(&changed)?;
-    out.set_permissions(fs::metadata(&file)?.permissions())?;
-    out.sync_all()?;
-    fs::rename(draft, file)
 }
 
 /// Returns the name of a setting in lower case, and the same for all of its aliases.
-fn canonical(name: &str) -> String {
+pub(crate) fn canonical(name: &str) -> String {
     match name.to_ascii_lowercase().as_str() {
         "slaveof" => "replicaof",
         "slave-priority" => "replica-priority",
@@ -226,21 +191,6 @@ mod tests {
         assert_eq!(command.file_without_role, "port 7000\nsave 60 1\nrequirepass \"a b\"\n");
         fs::write(&main, format!("{REWRITE_MARKER}\nreplicaof old 6379\n")).unwrap();
         assert!(!read(&["redis-server", &main]).unwrap().has_static_role);
-    }
-
-    #[test]
-    fn a_snapshot_counts_as_data_only_if_redis_saves_and_loads_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().display().to_string();
-        let has_data = |more: &[&str]| {
-            read(&[&["redis-server", "--dir", &dir], more].concat())
-                .unwrap()
-                .saved_ms()
-                .is_some()
-        };
-        assert!(!has_data(&[]));
-        fs::write(folder.path().join("dump.rdb"), "").unwrap();
-        assert!(has_data(&[]) && !has_data(&["--save", ""]) && !has_data(&["--appendonly", "yes"]));
     }
 
     #[test]

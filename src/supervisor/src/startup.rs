@@ -2,24 +2,20 @@
 //! primary.
 
 mod earlier_nodes;
+mod missing_group;
 
-use std::time::Duration;
-
-use anyhow::{Context, bail, ensure};
+use anyhow::bail;
 use cfgserver_io::clock::Clock;
-use cfgserver_io::net;
-use cfgserver_model::{Address, DurationMs, Instant, StartReport, StartRole};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, StartReport, StartRole};
+use tokio::sync::{Mutex, MutexGuard};
 
-use crate::group::{Group, Member, identify, resolve};
+use crate::group::{Group, Member, identify};
 use crate::health::Health;
-use crate::instance::{Instance, InstanceInfo, is_auth_error};
+use crate::instance::{Instance, is_auth_error};
 use crate::nodes::Nodes;
-use crate::{RunConfig, monitor, sleep_ms};
+use crate::{RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 200;
-/// How long the first instance waits for a running primary to register a missing group.
-const CREATE_AFTER_MS: DurationMs = 2 * monitor::POLL_MS;
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) enum Role {
@@ -33,32 +29,40 @@ pub(crate) enum Role {
     Detached,
 }
 
-/// Waits until the role is known. The reason for waiting is logged and shown by `/ready`.
-pub(crate) async fn find_role(config: &RunConfig, health: &Health, clock: Clock) -> Role {
+/// Waits until the role is known, and returns it with this instance's identity. The reason for waiting is logged and shown by `/ready`.
+pub(crate) async fn find_role<'a>(
+    config: &'a RunConfig,
+    nodes: &Mutex<Nodes<'a>>,
+    health: &Health,
+    clock: Clock,
+) -> (StartReport, Role) {
     let mut startup = Startup {
         config,
         clock,
-        nodes: Nodes::new(config),
+        nodes: nodes.lock().await,
         missing_since: None,
+        has_seen_members: false,
         asking_since: None,
         waits: earlier_nodes::Waits::default(),
         is_configured: false,
     };
     loop {
         match startup.attempt().await {
-            Ok(role) => return role,
+            Ok(found) => return found,
             Err(reason) => health.set(Err(format!("Redis is not started: {reason:#}"))),
         }
         sleep_ms(RETRY_MS).await;
     }
 }
 
-struct Startup<'a> {
+struct Startup<'a, 'lock> {
     config: &'a RunConfig,
     clock: Clock,
-    nodes: Nodes<'a>,
+    nodes: MutexGuard<'lock, Nodes<'a>>,
     /// Since when the nodes have not had the group.
     missing_since: Option<Instant>,
+    /// Whether other instances were running meanwhile.
+    has_seen_members: bool,
     /// When the leader was first asked.
     asking_since: Option<Instant>,
     waits: earlier_nodes::Waits,
@@ -66,24 +70,25 @@ struct Startup<'a> {
     is_configured: bool,
 }
 
-impl Startup<'_> {
-    async fn attempt(&mut self) -> anyhow::Result<Role> {
+impl Startup<'_, '_> {
+    async fn attempt(&mut self) -> anyhow::Result<(StartReport, Role)> {
         let me = identify(&self.config.name).await?;
         let missing_since = self.missing_since.take();
         let Some(group) = self.nodes.group().await? else {
             let since = *self.missing_since.insert(missing_since.unwrap_or(self.clock.now()));
-            self.create_group(since).await?;
+            self.create_group(&me, since).await?;
             bail!("the group has just been created");
         };
         if !self.is_configured {
-            self.nodes.enable_host_names().await?;
+            self.nodes.enable_host_names(&self.config.name).await?;
             self.nodes.apply_settings().await?;
             self.is_configured = true;
         }
-        match self.ask_leader(&me, &group).await? {
-            Some(role) => Ok(role),
-            None => self.decide_alone(&me, &group).await,
-        }
+        let role = match self.ask_leader(&me, &group).await? {
+            Some(role) => role,
+            None => self.decide_alone(&me, &group).await?,
+        };
+        Ok((me, role))
     }
 
     /// Reports what this process knows, and returns the leader's answer; `None` if the nodes do not take that request.
@@ -101,13 +106,12 @@ impl Startup<'_> {
             Some(StartRole::Detached) => Role::Detached,
             Some(StartRole::Replica { primary, run_id }) => {
                 // Search the replicas too: after the nodes are restored, the primary may be recorded as one.
-                let mut members = std::iter::once(&group.primary).chain(&group.replicas);
-                let Some(member) = members.find(|member| member.address == primary) else {
+                let Some(member) = group.members().find(|member| member.address == primary) else {
                     bail!("the primary has just moved");
                 };
                 // Verify the run id: from this host, the address may lead to a different process.
                 match self.inspect(member).await? {
-                    Some(info) if info.run_id == run_id.as_str() => Role::ReplicaOf(primary),
+                    Some(info) if info.run_id == run_id => Role::ReplicaOf(primary),
                     _ => Role::Detached,
                 }
             }
@@ -119,40 +123,13 @@ impl Startup<'_> {
         match Instance::at(self.config, member.place()).info().await {
             Err(fault) if is_auth_error(&fault) && member.is_up() => {
                 bail!(
-                    "the instance at {} rejects this instance's password: {fault}",
+                    "the instance at {} rejects this instance's password. It accepts a new one once its own password file has that, or after \
+                     its restart: {fault}",
                     member.address
                 )
             }
             // Another process may have taken the address of a member that the nodes cannot reach.
             info => Ok(info.ok().filter(|_| member.is_connected)),
         }
-    }
-
-    async fn create_group(&mut self, missing_since: Instant) -> anyhow::Result<()> {
-        let RunConfig { group, name, first, .. } = self.config;
-        match first {
-            None => bail!("the nodes have no group {group}: create it, or pass --first"),
-            Some(first) if first != name => bail!("waiting for {first} to create the group {group}"),
-            Some(_) => {}
-        }
-        let is_due = self.clock.now().since(missing_since) >= CREATE_AFTER_MS;
-        ensure!(
-            is_due,
-            "the nodes have no group {group}: waiting in case it has a running primary"
-        );
-        for member in &self.config.members {
-            for ip in resolve(&member.host)
-                .await
-                .with_context(|| format!("cannot resolve {}", member.host))?
-            {
-                let address = std::net::SocketAddr::new(ip, member.port).to_string();
-                ensure!(
-                    net::connect(&address, PROBE_TIMEOUT).await.is_err(),
-                    "the nodes have no group {group}, but other instances are running. Their primary registers it; \
-                     if they have none, promote one with REPLICAOF NO ONE"
-                );
-            }
-        }
-        self.nodes.create_group().await
     }
 }

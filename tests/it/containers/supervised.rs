@@ -1,5 +1,8 @@
 //! `cfgserver run` with plain processes. Each one has a hosts file of its own, so that names can move and be stale.
 
+mod changes;
+mod failures;
+mod moving_in;
 pub(crate) mod pods;
 
 use std::net::SocketAddr;
@@ -115,7 +118,9 @@ fn forwarding_continues_without_nodes_and_new_nodes_adopt_the_running_primary() 
     pods.signal(1, "STOP");
     std::fs::remove_dir_all(&pods.node.folder).unwrap();
     pods.node.start();
-    pods.wait_for_reason(0, "other instances are running");
+    wait_until("the running primary is registered", FAILOVER, || {
+        pods.primary() == Some(1)
+    });
     pods.signal(1, "CONT");
     pods.wait_ready();
     assert_eq!(pods.primary(), Some(1));

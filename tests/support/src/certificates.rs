@@ -4,6 +4,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
 
@@ -41,11 +42,16 @@ impl Authority {
 
     /// Signs a certificate for loopback, valid until the first day of that year; `NAME.crt` and `NAME.key`.
     pub fn issue_until(&self, name: &str, year: i32) -> (PathBuf, PathBuf) {
+        self.issue_until_after(name, year, Duration::ZERO)
+    }
+
+    /// The same, valid until `more` after the first day of that year.
+    pub fn issue_until_after(&self, name: &str, year: i32, more: Duration) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate().unwrap();
         let names = vec!["127.0.0.1".to_owned(), "localhost".to_owned(), format!("{name}.test")];
         let mut params = CertificateParams::new(names).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
-        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        params.not_after = rcgen::date_time_ymd(year, 1, 1) + more;
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let (certificate_file, key_file) = (self.file(&format!("{name}.crt")), self.file(&format!("{name}.key")));
         fs::write(&certificate_file, certificate.pem()).unwrap();

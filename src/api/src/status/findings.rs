@@ -11,6 +11,7 @@ use cfgserver_model::{
 use cfgserver_state::ObjectKind;
 use cfgserver_state::sentinel::warnings;
 
+use super::certificates;
 use super::confirmed_writes::{self, ConfirmedWrites};
 use super::drains::{self, is_downtime_expected};
 use super::hosts::{Host, Hosts};
@@ -45,6 +46,8 @@ pub(super) struct GroupIssues<'a> {
     only_keys: Vec<(Address, &'a GroupName, u64)>,
     /// Replicas that have dropped keys, and how many.
     missing_keys: Vec<(Address, &'a GroupName, MissingKeys)>,
+    /// When the certificates of instances expire.
+    certificate_ends: Vec<(Address, Timestamp)>,
     /// Groups whose quorum exceeds the size of the electorate.
     outvoted: Vec<&'a Group>,
     /// Groups with instances that reject SLAVEOF from the nodes.
@@ -89,6 +92,8 @@ impl<'a> GroupIssues<'a> {
             let missing = missing.and_then(|info| missing_keys(group, seen, *address, info));
             self.missing_keys
                 .extend(missing.map(|missing| (*address, &group.name, missing)));
+            let end = seen.get(address).and_then(|sighting| sighting.certificate_end);
+            self.certificate_ends.extend(end.map(|end| (*address, end)));
             let why = member.quarantine.as_deref();
             self.quarantined.extend(why.map(|why| (*address, why)));
             self.joining += u64::from(member.joining && *address != group.primary);
@@ -136,6 +141,7 @@ impl<'a> GroupIssues<'a> {
             promoted,
             only_keys,
             missing_keys,
+            certificate_ends,
             outvoted,
             refusing_orders,
             warned,
@@ -152,6 +158,7 @@ impl<'a> GroupIssues<'a> {
         self.promoted.extend(promoted);
         self.only_keys.extend(only_keys);
         self.missing_keys.extend(missing_keys);
+        self.certificate_ends.extend(certificate_ends);
         self.outvoted.extend(outvoted);
         self.refusing_orders.extend(refusing_orders);
         self.warned.extend(warned);
@@ -201,6 +208,7 @@ impl<'a> GroupIssues<'a> {
             self.only_keys(),
             self.missing_keys(),
             self.quarantined(),
+            certificates::of_instances(sources, &self.certificate_ends, certificates::URGENT),
             self.outvoted(),
             self.refusing_orders(),
             nodes::unprotected(sources),
@@ -311,6 +319,11 @@ impl<'a> GroupIssues<'a> {
     /// Returns the informational findings.
     pub(super) fn notes(&self, sources: &StatusInput<'_>, groups: &[GroupRow], nodes: &[NodeRow]) -> Vec<Finding> {
         let mut notes = drains::notes(sources, groups);
+        notes.extend(certificates::of_instances(
+            sources,
+            &self.certificate_ends,
+            certificates::SOON,
+        ));
         if let Some((group, ms)) = self.silent.iter().max_by_key(|(_, ms)| *ms) {
             let names: Vec<&GroupName> = self.silent.iter().map(|(group, _)| &group.name).collect();
             let (silent, limit) = (format_duration(*ms), format_duration(group.config.down_after_ms));

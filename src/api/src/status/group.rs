@@ -95,6 +95,9 @@ pub struct InstanceRow {
     pub version: String,
     /// Why the instance is ineligible for promotion; empty if it is eligible or the primary.
     pub unfit: String,
+    /// The replica has the group's data despite `unfit`, and a failover would promote it as a last resort.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub last_resort: bool,
     /// Its last error; empty for none.
     pub last_error: String,
 }
@@ -253,6 +256,10 @@ fn instance(
             .get(&address)
             .map(ToString::to_string)
             .unwrap_or_default(),
+        last_resort: selection
+            .ineligible
+            .get(&address)
+            .is_some_and(|why| why.has_good_data()),
         last_error: sighting.map_or_else(String::new, |sighting| sighting.last_error().to_owned()),
     }
 }

@@ -2,20 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::Range;
 
 use cfgserver_model::text::{count_are, count_have, count_with_verb, format_duration};
-use cfgserver_model::{CollectMap, DAY_MS, DurationMs, Group, Node, NodeId, NodeRole, NodeWarnings};
+use cfgserver_model::{CollectMap, Group, Node, NodeId, NodeRole, NodeWarnings};
 use cfgserver_protocol::{NodeStatus, PeerStatus};
 
 use super::drains::is_downtime_expected;
 use super::findings::{finding, note};
-use super::{Finding, NodeRow, StatusInput};
-
-/// A certificate that expires within this time gets a note; within `EXPIRES_NOW_MS` it is a
-/// problem.
-const EXPIRES_SOON_MS: DurationMs = 30 * DAY_MS;
-pub(super) const EXPIRES_NOW_MS: DurationMs = 7 * DAY_MS;
+use super::{Finding, NodeRow, StatusInput, certificates};
 
 const MIB: u64 = 1 << 20;
 /// Free space below which a disk counts as nearly full. The alert rule uses the same threshold.
@@ -139,7 +133,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding
         notes.push(note("node-away", "drain", text, &[]));
     }
     notes.extend(versions(nodes));
-    notes.extend(certificates(sources, EXPIRES_NOW_MS..EXPIRES_SOON_MS));
+    notes.extend(certificates::of_node(sources, certificates::SOON));
     if let Some(since) = sources.node.stalled_since {
         let stalled = format_duration(sources.now.since(since));
         let text = format!(
@@ -174,8 +168,9 @@ pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
         let brief = |number| count_with_verb(number, "node", *verbs);
         finding(kind, "node", nodes.iter(), format!("{verb}{more}"), brief)
     });
-    let certificates = certificates(sources, 0..EXPIRES_NOW_MS);
-    found.chain(certificates).collect()
+    found
+        .chain(certificates::of_node(sources, certificates::URGENT))
+        .collect()
 }
 
 /// How to report one complaint: its kind, a predicate, a text suffix, and the singular and plural
@@ -243,27 +238,4 @@ fn versions(nodes: &[NodeRow]) -> Option<Finding> {
         each.collect::<Vec<_>>().join("; ")
     );
     (versions.len() > 1).then(|| note("versions", "upgrade", text, &[]))
-}
-
-/// Reports this node's certificates whose remaining lifetime is within `left_ms`. Expired ones
-/// count as 0.
-fn certificates(sources: &StatusInput<'_>, left_ms: Range<DurationMs>) -> Vec<Finding> {
-    let node = sources.node.id;
-    let certificates = sources.node.certificates.all().into_iter();
-    let left = certificates.map(|(option, end)| (option, end.0.saturating_sub(sources.times.wall.0)));
-    let found = left.filter(|(_, left)| left_ms.contains(left)).map(|(option, left)| {
-        let when = match left {
-            0 => "has expired".to_owned(),
-            left => format!("expires in {}", format_duration(left)),
-        };
-        Finding {
-            kind: "certificate".to_owned(),
-            what: format!("node {node}"),
-            text: format!("the certificate in {option} {when}"),
-            brief: format!("a certificate {when}"),
-            count: 1,
-            names: vec![option.to_owned()],
-        }
-    });
-    found.collect()
 }

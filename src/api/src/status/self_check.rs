@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use cfgserver_model::{DurationMs, Instant, NodeWarnings, Timestamp};
 use cfgserver_protocol::NodeStatus;
 
-use super::nodes::{EXPIRES_NOW_MS, is_short_of_space};
+use super::nodes::is_short_of_space;
 use super::recent::RECENT_MS;
 
 /// Interval at which the counter totals are sampled.
@@ -76,7 +76,8 @@ impl SelfCheck {
             not_ready: self.was_ready_at.is_some_and(|at| now.since(at) >= READY_WITHIN_MS),
             stalls: totals.stalled_ms - before.stalled_ms > STALLED_MS_MAX,
             little_space: is_short_of_space(node),
-            certificate: ends.any(|(_, end)| end.0.saturating_sub(wall.0) < EXPIRES_NOW_MS),
+            certificate: ends
+                .any(|(_, end)| end.0.saturating_sub(wall.0) < cfgserver_model::CertificateExpiry::URGENT_MS),
             many_clients: load.clients * 5 > load.clients_max * 4,
             slow_subscribers: totals.slow_subscribers > before.slow_subscribers,
             denied_logins: totals.denied_logins - before.denied_logins > DENIED_LOGINS_MAX,

@@ -2,8 +2,8 @@
 //!
 //! Detection, votes, events and the recording of members continue, and a failover whose candidate
 //! is committed is finished. Only operators open failovers. Nothing is repaired, except that
-//! replicas of a keeper that has left the group return to the primary, and `confirming-replicas` stays in force. A manual switch is adopted,
-//! so that clients get the new address.
+//! replicas of a keeper that has left the group, or of a former address of the primary, are pointed at the primary, and
+//! `confirming-replicas` stays in force. A manual switch is adopted, so that clients get the new address.
 
 use cfgserver_model::DurationMs;
 
@@ -11,7 +11,7 @@ use crate::planner::candidates::selection::Selection;
 use crate::planner::durability::upkeep;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::stages::no_failover;
-use crate::planner::{PlannerInput, adopt, keepers, record_members};
+use crate::planner::{PlannerInput, adopt, keepers, record_members, repair};
 
 /// How often the wall clock is read again, because it may be corrected before maintenance ends.
 const CLOCK_READ_AGAIN_MS: DurationMs = 10_000;
@@ -51,6 +51,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     keepers::plan(builder);
     if !builder.input.outage_agreed() {
+        repair::plan(builder);
         upkeep::plan(builder);
     }
 }

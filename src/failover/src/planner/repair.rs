@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, Role, Verdict};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Instant, Role, Verdict};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{same_replid, was_primary};
 use crate::planner::sources::{DesiredSource, may_sync_from_primary, order_replicaof, recorded_process};
 use crate::planner::state::SentOrder;
-use crate::planner::{Order, PlannerInput, keepers, same_process};
+use crate::planner::{Order, PlannerInput, keepers, maintenance, same_process};
 
 /// How long a member that was not the primary recently must have been a master before it is repaired (Sentinel's four
 /// publish periods): an operator who moves the group by hand gets the time to finish.
@@ -176,6 +176,9 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     let Some(deviation) = deviation(builder.input, address, &info) else {
         return;
     };
+    if maintenance::is_on(builder.input) && !follows_former_address(builder.group, &info) {
+        return;
+    }
     let member = builder.group.members.get(&address);
     if member.is_some_and(|member| builder.identify(address, member, &info).is_unrelated()) {
         return;
@@ -202,6 +205,18 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     if order_replicaof(builder, (address, &run_id), source, deviation == Deviation::StrayMaster) {
         *free_slots = free_slots.saturating_sub(1);
     }
+}
+
+/// Whether a replica has lost its link because the primary has moved to another address. Had the primary restarted in place, the replica
+/// would have reconnected without an order.
+fn follows_former_address(group: &Group, info: &InstanceInfo) -> bool {
+    let former = group.external_upstream(info).filter(|_| !info.primary_link_up);
+    let mut moves = group
+        .switches
+        .iter()
+        .rev()
+        .take_while(|switch| group.former_primary_of(switch) == group.primary);
+    former.is_some_and(|former| moves.any(|switch| switch.from == former))
 }
 
 #[derive(PartialEq, Eq)]

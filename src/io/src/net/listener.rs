@@ -10,7 +10,7 @@ use crate::tls::{Tls, TlsCheck};
 /// A socket that is bound but not yet listening. Connections to it are refused immediately.
 pub struct BoundSocket(socket::Bound);
 
-/// Binds `address`, even while old connections of it are in TIME_WAIT.
+/// Binds `address`, even while old connections of it are in TIME_WAIT. `[::]` stands for all IPv4 and IPv6 addresses that exist.
 pub fn bind(address: SocketAddr) -> io::Result<BoundSocket> {
     socket::bind(address).map(BoundSocket)
 }

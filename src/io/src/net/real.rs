@@ -21,7 +21,17 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 pub(super) struct Bound(Socket);
 
 pub(super) fn bind(address: SocketAddr) -> io::Result<Bound> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    let is_dual_stack = address.is_ipv6() && address.ip().is_unspecified();
+    let socket = match Socket::new(Domain::for_address(address), Type::STREAM, None) {
+        // The kernel has no IPv6.
+        Err(error) if is_dual_stack && error.raw_os_error() == Some(rustix::io::Errno::AFNOSUPPORT.raw_os_error()) => {
+            return bind((std::net::Ipv4Addr::UNSPECIFIED, address.port()).into());
+        }
+        socket => socket?,
+    };
+    if is_dual_stack {
+        socket.set_only_v6(false)?;
+    }
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;

@@ -8,6 +8,8 @@ use std::io::{self, BufRead, Read, Write};
 use std::sync::Mutex;
 use std::task::{Context, Poll, ready};
 
+use crate::tls::expires;
+use cfgserver_model::Timestamp;
 use rustls::Connection;
 
 use super::ready::is_temporary;
@@ -45,6 +47,11 @@ impl Session {
         let state = self.state();
         let shown = state.connection.peer_certificates();
         shown.is_some_and(|certificates| !certificates.is_empty())
+    }
+
+    pub(super) fn certificate_end(&self) -> Option<Timestamp> {
+        let state = self.state();
+        state.connection.peer_certificates()?.iter().take(1).find_map(expires)
     }
 
     /// Whether encrypted output is still buffered.

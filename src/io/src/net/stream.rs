@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use cfgserver_model::Address;
+use cfgserver_model::{Address, Timestamp};
 use rustls::{ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -139,6 +139,11 @@ impl Stream {
 
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         self.socket.peer_addr()
+    }
+
+    /// Returns when the certificate expires that the peer presented in the handshake.
+    pub fn certificate_end(&self) -> Option<Timestamp> {
+        self.session()?.certificate_end()
     }
 
     /// Sets the socket options of an accepted connection.

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use cfgserver_model::{DAY_MS, DurationMs, Timestamp};
+use cfgserver_model::{CertificateExpiry, DAY_MS, Timestamp};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -16,19 +16,17 @@ use crate::lock;
 
 /// Interval at which the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// How long before a certificate expires the warnings start.
-const WARN_BEFORE_MS: DurationMs = 30 * DAY_MS;
 
 /// File metadata used to detect changes: device, inode, size and modification time.
-pub(super) type FileStamp = (u64, u64, u64, i64, i64);
+pub type FileStamp = (u64, u64, u64, i64, i64);
 
 pub(super) fn stamps(files: &TlsFiles) -> Vec<Option<FileStamp>> {
     let own = files.server.iter().chain(&files.client);
     let own = own.flat_map(|own| [own.certificate.as_path(), own.key.as_path()]);
-    own.chain(files.ca.as_deref()).map(stamp).collect()
+    own.chain(files.ca.as_deref()).map(file_stamp).collect()
 }
 
-fn stamp(path: &Path) -> Option<FileStamp> {
+pub fn file_stamp(path: &Path) -> Option<FileStamp> {
     let metadata = fs::metadata(path).ok()?;
     Some((
         metadata.dev(),
@@ -91,7 +89,7 @@ impl Tls {
         let ends = self.expiry().all();
         let near = ends
             .into_iter()
-            .filter(|(_, end)| end.0 < now.0.saturating_add(WARN_BEFORE_MS));
+            .filter(|(_, end)| end.0 < now.0.saturating_add(CertificateExpiry::SOON_MS));
         let mut warned = false;
         for (option, end) in near {
             warned = true;

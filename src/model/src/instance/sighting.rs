@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AckingReplicas, Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant,
-    Lineage, LoadedKeys, RunId, ServerRelease, StreamHistory, WriteMinimum, WriteRefusal,
+    Lineage, LoadedKeys, RunId, ServerRelease, StreamHistory, Timestamp, WriteMinimum, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -310,6 +310,8 @@ pub struct Sighting {
     pub write_refusals: Vec<WriteRefusal>,
     /// When the reported role last changed.
     pub role_since: Instant,
+    /// When the instance's TLS certificate expires, as of the last handshake.
+    pub certificate_end: Option<Timestamp>,
     /// The last error of the instance or the socket.
     pub error: Option<Arc<str>>,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_failover::probing::{ConnectionFailure, ConnectionFailureKind, ProbeRequest};
-use cfgserver_model::{Address, DurationMs};
+use cfgserver_model::{Address, DurationMs, Timestamp};
 use cfgserver_redis::{InstanceTarget, Link, LinkError, RedisReply, request};
 use cfgserver_state::foreign_sentinels::HELLO_CHANNEL;
 use futures_util::future::BoxFuture;
@@ -46,13 +46,14 @@ impl Connection {
     pub(super) fn connect(&mut self, target: InstanceTarget, limit_ms: DurationMs, handshakes: Arc<Semaphore>) {
         let limit = Duration::from_millis(limit_ms);
         *self = Self::Pending(Box::pin(async move {
-            let _turn = match target.tls {
-                None => None,
-                Some(_) => Some(turn(&handshakes, limit).await?),
-            };
-            let link = Link::connect(&target, limit).await?;
+            let link = connect(&target, limit, &handshakes).await?;
             Ok(exclusive_link(link).await)
         }));
+    }
+
+    pub(super) fn certificate_end(&self) -> Option<Timestamp> {
+        let Self::Open(link, _) = self else { return None };
+        link.certificate_end()
     }
 
     /// Queues a request. `name` is the client name for `CLIENT SETNAME`.
@@ -117,6 +118,18 @@ impl Connection {
         *self = Self::None;
         ProbeConnectionEvent::Ended(error)
     }
+}
+
+pub(super) async fn connect(
+    target: &InstanceTarget,
+    limit: Duration,
+    handshakes: &Semaphore,
+) -> Result<Link, LinkError> {
+    let _turn = match target.tls {
+        None => None,
+        Some(_) => Some(turn(handshakes, limit).await?),
+    };
+    Link::connect(target, limit).await
 }
 
 /// Waits for a TLS handshake permit. The handshake timeout starts only afterwards; otherwise most

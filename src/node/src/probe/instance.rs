@@ -7,12 +7,13 @@ use cfgserver_failover::probing::{
     ConnectionSlot, GroupContext, InstanceProbe, ProbeAction, ProbeEvent, ProbeLogEntry, ProbePhase, ProbeRequest,
 };
 use cfgserver_io::watch;
-use cfgserver_model::{Address, Instant};
+use cfgserver_model::{Address, Instant, Sighting, Timestamp};
 use cfgserver_redis::InstanceTarget;
 use cfgserver_state::foreign_sentinels::SentinelHello;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::certificate::CertificateWatch;
 use super::connection::{Connection, ProbeConnectionEvent, failure};
 use super::{ProbeState, lock};
 
@@ -22,6 +23,7 @@ pub(super) struct InstanceProbeTask {
     context: Arc<watch::Sender<GroupContext>>,
     probe: InstanceProbe,
     connections: [Connection; 2],
+    certificate: CertificateWatch,
 }
 
 impl InstanceProbeTask {
@@ -52,6 +54,10 @@ impl InstanceProbeTask {
                 // Poll replies before the timer, so that a reply that has already arrived is not judged as silence.
                 news = a.next_event() => instance.take(ConnectionSlot::A, news),
                 news = b.next_event() => instance.take(ConnectionSlot::B, news),
+                end = instance.certificate.next_result() => {
+                    instance.record_certificate(end);
+                    sleeps_until
+                }
                 contexts = &mut next => {
                     if stop.is_cancelled() {
                         break;
@@ -86,15 +92,26 @@ impl InstanceProbeTask {
             context,
             probe,
             connections: Default::default(),
+            certificate: CertificateWatch::default(),
         }
     }
 
     fn take(&mut self, slot: ConnectionSlot, news: ProbeConnectionEvent) -> Instant {
         match news {
-            ProbeConnectionEvent::Connected => self.turn(ProbeEvent::Connected(slot)),
+            ProbeConnectionEvent::Connected => {
+                self.record_certificate(self.connections[slot as usize].certificate_end());
+                self.turn(ProbeEvent::Connected(slot))
+            }
             ProbeConnectionEvent::Answered(request, answer) => self.turn(ProbeEvent::Answered(slot, request, &answer)),
             ProbeConnectionEvent::Ended(error) => self.turn(ProbeEvent::Ended(slot, failure(error))),
         }
+    }
+
+    fn record_certificate(&mut self, end: Option<Timestamp>) {
+        let (shared, config) = (&self.shared, &self.probe.context().group.config);
+        let target = InstanceTarget::new(self.probe.address(), config).with_tls(&shared.tls);
+        self.certificate
+            .record(end, target, shared.handshakes.clone(), shared.clock.wall());
     }
 
     /// Advances the probe by one step and executes its actions. Returns when the next step is due.
@@ -129,7 +146,13 @@ impl InstanceProbeTask {
             }
             ProbeAction::RenameCommands(slot) => connections[slot as usize].update_renamed_commands(&target()),
             ProbeAction::Lend(slot) => connections[slot as usize].lend(address, &shared.lender),
-            ProbeAction::Publish(sighting, change) => shared.board.put_sighting(group.id, address, sighting, change),
+            ProbeAction::Publish(sighting, change) => {
+                let sighting = Sighting {
+                    certificate_end: self.certificate.end,
+                    ..sighting
+                };
+                shared.board.put_sighting(group.id, address, sighting, change);
+            }
             ProbeAction::Vote => shared.changes.mark(group.id),
             ProbeAction::Suspect(suspicion) => {
                 self.context

@@ -3,15 +3,13 @@
 use std::cmp::Reverse;
 
 use anyhow::{bail, ensure};
-use cfgserver_model::StartReport;
-use cfgserver_model::{DurationMs, Instant};
+use cfgserver_model::{DurationMs, InstanceInfo, Instant, StartReport};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tracing::info;
 
 use super::{Role, Startup};
 use crate::LOG;
 use crate::group::{Group, Member};
-use crate::instance::InstanceInfo;
 
 /// How long a primary that has lost its data waits for replicas that may have it on disk.
 const REPLICAS_WAIT_MS: DurationMs = 120_000;
@@ -32,7 +30,7 @@ pub(super) struct Waits {
     refused_since: Option<Instant>,
 }
 
-impl Startup<'_> {
+impl Startup<'_, '_> {
     pub(super) async fn decide_alone(&mut self, me: &StartReport, group: &Group) -> anyhow::Result<Role> {
         if group.primary.is(me) {
             self.restart_as_primary(me, group).await
@@ -66,7 +64,8 @@ impl Startup<'_> {
         let is_known = group.replicas.iter().any(|replica| replica.is(me));
         // Do not let an empty primary wipe saved data: the nodes protect only instances that they know.
         let is_safe = |info: InstanceInfo| {
-            info.run_id == primary.run_id && (info.has_keys || is_known || self.config.redis.saved_ms().is_none())
+            info.run_id.as_str() == primary.run_id
+                && (info.keys > 0 || is_known || self.config.redis.saved_ms().is_none())
         };
         Ok(match info.is_some_and(is_safe) {
             true => Role::ReplicaOf(primary.address),
@@ -96,8 +95,9 @@ impl Startup<'_> {
             .iter()
             .zip(&replicas)
             .filter_map(|(replica, info)| Some((replica, info.as_ref()?)));
-        let running = running.filter(|(_, info)| info.was_linked && info.priority != Some(0) && !group.primary.is_down);
-        let best = running.max_by_key(|(_, info)| (Reverse(info.priority), info.offset));
+        let running =
+            running.filter(|(_, info)| was_linked(info) && info.priority != Some(0) && !group.primary.is_down);
+        let best = running.max_by_key(|(_, info)| (Reverse(info.priority), info.offset()));
         let best = best.map(|(replica, _)| replica.address.to_string());
         let facts = RestartFacts {
             has_data: self.config.redis.saved_ms().is_some(),
@@ -136,6 +136,12 @@ impl Startup<'_> {
     }
 }
 
+/// Whether this process has ever been connected to its primary.
+fn was_linked(replica: &InstanceInfo) -> bool {
+    replica.role == cfgserver_model::Role::Replica
+        && (replica.primary_link_up || replica.primary_link_down_ms.is_some())
+}
+
 /// What a restarting primary knows.
 struct RestartFacts {
     /// Whether Redis will load data that it saved.
@@ -165,7 +171,7 @@ impl RestartFacts {
         }
         if self.has_data {
             // Only a replica that kept running can have writes that the primary did not save.
-            let has_better = any(|replica| replica.was_linked) && !self.was_refused;
+            let has_better = any(was_linked) && !self.was_refused;
             return if has_better {
                 RestartStep::FailOver
             } else {
@@ -173,8 +179,8 @@ impl RestartFacts {
             };
         }
         let lacks_replica = self.awaits_replicas && self.replicas.iter().any(Option::is_none);
-        let is_unsettled = lacks_replica || any(|replica| replica.is_loading);
-        match (any(|replica| replica.has_keys), self.was_refused, is_unsettled) {
+        let is_unsettled = lacks_replica || any(|replica| replica.loading);
+        match (any(|replica| replica.keys > 0), self.was_refused, is_unsettled) {
             (true, false, _) => RestartStep::FailOver,
             (_, _, true) => RestartStep::Wait,
             (true, true, false) => RestartStep::FailOverToOldData,
@@ -190,18 +196,16 @@ mod tests {
 
     #[test]
     fn a_restarting_primary_starts_only_if_no_replica_can_have_more() {
-        let replica = |has_keys, was_linked| {
+        let replica = |has_keys: bool, was_linked: bool| {
             Some(InstanceInfo {
-                has_keys,
-                was_linked,
-                ..InstanceInfo::default()
+                keys: has_keys.into(),
+                primary_link_up: false,
+                primary_link_down_ms: was_linked.then_some(0),
+                ..cfgserver_model::testing::healthy_info("b", cfgserver_model::Role::Replica)
             })
         };
         let (running, restarted, empty) = (replica(true, true), replica(true, false), replica(false, false));
-        let loading = Some(InstanceInfo {
-            is_loading: true,
-            ..InstanceInfo::default()
-        });
+        let loading = empty.clone().map(|empty| InstanceInfo { loading: true, ..empty });
         for (case, has_data, awaits_replicas, was_refused, replicas, step) in [
             ("a new group", false, true, false, vec![], Start),
             ("a crash", true, true, false, vec![running.clone(), None], FailOver),

@@ -34,6 +34,10 @@ pub(crate) struct Pods {
     /// The ports of Redis, the forwarder and HTTP, which are the same in all pods.
     ports: [u16; 3],
     addresses_used: u8,
+    /// The password that clients use.
+    pub(crate) password: String,
+    /// The command that starts Redis, without its arguments.
+    pub(crate) server: String,
     pub(crate) lab: Lab,
 }
 
@@ -43,6 +47,10 @@ fn name(pod: usize) -> String {
 
 impl Pods {
     pub(crate) fn prepare(count: usize) -> Option<Self> {
+        Self::with_node_options(count, &[])
+    }
+
+    pub(crate) fn with_node_options(count: usize, more: &[&str]) -> Option<Self> {
         let lab = Lab::open().filter(|_| has_program("unshare"))?;
         let folder = lab.folder().display();
         fs::write(lab.folder().join("nsswitch.conf"), "hosts: files\n").unwrap();
@@ -68,11 +76,14 @@ impl Pods {
             program: wrapper.display().to_string(),
             ports: [(); 3].map(|()| lab.port()),
             addresses_used: 0,
+            password: REDIS_PASSWORD.to_owned(),
+            server: "redis-server".to_owned(),
             lab,
         };
         for _ in 0..count {
             pods.add();
         }
+        pods.node.add_words(more);
         pods.node.run_program(&pods.program);
         pods.node.log_in_as("default", NODE_PASSWORD);
         pods.node.start();
@@ -81,17 +92,22 @@ impl Pods {
 
     /// A group whose primary is pod 0, and whose instances all have the key `born`.
     pub(crate) fn running(count: usize) -> Option<Self> {
-        let mut pods = Self::prepare(count)?;
-        (0..count).for_each(|pod| pods.start(pod));
-        pods.wait_ready();
-        let mut client = pods.direct(0);
+        Some(Self::prepare(count)?.started(&[], &[]))
+    }
+
+    /// Like `running`, with the arguments of `start_with`.
+    pub(crate) fn started(mut self, options: &[&str], for_redis: &[&str]) -> Self {
+        let count = self.pods.len();
+        (0..count).for_each(|pod| self.start_with(pod, options, for_redis));
+        self.wait_ready();
+        let mut client = self.direct(0);
         assert!(client.call(&["SET", "born", "yes"]).is_ok());
         let replicas = count as i64 - 1;
         assert_eq!(
             client.call(&["WAIT", &replicas.to_string(), "0"]),
             Value::Integer(replicas)
         );
-        Some(pods)
+        self
     }
 
     fn new_address(&mut self) -> Ipv4Addr {
@@ -145,7 +161,7 @@ impl Pods {
 
     /// Starts a pod with other values for options of `run`, and more arguments for Redis.
     pub(crate) fn start_with(&mut self, pod: usize, options: &[&str], for_redis: &[&str]) {
-        let (ip, [port, forwarder, http]) = (self.pods[pod].ip.to_string(), self.ports);
+        let (ip, [_, forwarder, http]) = (self.pods[pod].ip.to_string(), self.ports);
         let usual = [
             ("--name", name(pod)),
             ("--first", name(0)),
@@ -159,7 +175,7 @@ impl Pods {
         let mut command = without_settings(&self.program);
         command
             .env("CFGSERVER_NODES_PASSWORD", NODE_PASSWORD)
-            .env("CFGSERVER_RUN_AUTH_PASS", REDIS_PASSWORD);
+            .env("CFGSERVER_RUN_AUTH_PASS", &self.password);
         command
             .current_dir(self.folder(pod))
             .args(["run", "shop"])
@@ -167,15 +183,32 @@ impl Pods {
         for (option, value) in usual.iter().filter(|(option, _)| !options.contains(option)) {
             command.args([option, value.as_str()]);
         }
-        command.args([
-            "--",
-            "redis-server",
-            "./redis.conf",
-            "--bind",
-            &ip,
-            "--port",
-            &port.to_string(),
-        ]);
+        command.args(["--", &self.server]);
+        self.launch(pod, command, for_redis);
+    }
+
+    /// Starts Redis without `cfgserver run`, as before a migration.
+    pub(crate) fn start_plain(&mut self, pod: usize, primary: Option<usize>) {
+        let quoted = self.password.replace('\\', "\\\\").replace('"', "\\\"");
+        let role = primary.map(|primary| format!("replicaof {} {}\n", self.pods[primary].ip, self.ports[0]));
+        let config = format!(
+            "requirepass \"{quoted}\"\nmasterauth \"{quoted}\"\n{}",
+            role.unwrap_or_default()
+        );
+        fs::write(self.folder(pod).join("redis.conf"), config).unwrap();
+        let mut command = Command::new(&self.server);
+        command.current_dir(self.folder(pod));
+        self.launch(pod, command, &[]);
+        // Redis refuses to shut down while it writes its first append-only file.
+        wait_until("Redis is in sync", FAILOVER, || {
+            let info = self.direct(pod).call(&["INFO"]).text();
+            !info.contains("master_link_status:down") && info.contains("aof_rewrite_in_progress:0")
+        });
+    }
+
+    fn launch(&mut self, pod: usize, mut command: Command, for_redis: &[&str]) {
+        let (ip, port) = (self.pods[pod].ip.to_string(), self.ports[0].to_string());
+        command.args(["./redis.conf", "--bind", &ip, "--port", &port]);
         command
             .args(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"])
             .args(for_redis);
@@ -222,15 +255,28 @@ impl Pods {
         _ = Command::new("sh").args(["-c", &script]).output();
     }
 
+    /// Signals Redis, and not its parent.
+    pub(crate) fn signal_redis(&self, pod: usize, signal: &str) {
+        let id = self.pods[pod].process.as_ref().unwrap().id();
+        let script = format!("kill -{signal} $(cat /proc/{id}/task/*/children)");
+        assert!(Command::new("sh").args(["-c", &script]).status().unwrap().success());
+    }
+
     /// The body of `/ready`.
     pub(crate) fn readiness(&self, pod: usize) -> Option<String> {
+        self.probe(pod, "ready")
+    }
+
+    pub(crate) fn probe(&self, pod: usize, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect((self.pods[pod].ip, self.ports[2])).ok()?;
         stream.set_read_timeout(Some(SOON)).ok()?;
-        stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").ok()?;
+        stream
+            .write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes())
+            .ok()?;
         let mut response = String::new();
         stream.read_to_string(&mut response).ok()?;
         let (head, body) = response.split_once("\r\n\r\n")?;
-        assert_eq!(head.starts_with("HTTP/1.1 200"), body == "ready\n", "{response}");
+        assert_eq!(head.starts_with("HTTP/1.1 200"), body.trim() == path, "{response}");
         Some(body.trim().to_owned())
     }
 
@@ -256,22 +302,22 @@ impl Pods {
     }
 
     pub(crate) fn forwarded(&self, pod: usize) -> Client {
-        logged_in(self.forwarder(pod))
+        logged_in(self.forwarder(pod), &self.password)
+    }
+
+    pub(crate) fn address(&self, pod: usize) -> SocketAddr {
+        (self.pods[pod].ip, self.ports[0]).into()
     }
 
     pub(crate) fn direct(&self, pod: usize) -> Client {
-        logged_in((self.pods[pod].ip, self.ports[0]).into())
+        logged_in(self.address(pod), &self.password)
     }
 }
 
-fn logged_in(address: SocketAddr) -> Client {
+fn logged_in(address: SocketAddr, password: &str) -> Client {
     wait_for("Redis accepts the password", SOON, || {
         let mut client = Client::reach(address, SOON).ok()?;
-        client
-            .try_call(&["AUTH", REDIS_PASSWORD])
-            .ok()?
-            .is_ok()
-            .then_some(client)
+        client.try_call(&["AUTH", password]).ok()?.is_ok().then_some(client)
     })
 }
 

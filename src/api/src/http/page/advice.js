@@ -55,6 +55,7 @@ const ADVICE = {
   'promoted-elsewhere': why(),
   'only-keys': why(),
   'missing-keys': why(),
+  'instance-certificate': ['Renew it, and reload it in Redis:', ['status', '--full']],
   'quorum-too-high': ['Lower its quorum:', ['status', NAME], ['status', '--full']],
   'refuses-orders': why(),
   'only-watches': ['Stop the other nodes, or take over:', ['changes', 'resume']],

@@ -116,9 +116,9 @@ pub(crate) fn broken_rule(
         .failover
         .as_ref()
         .filter(|open| open.stage == FailoverStage::Promote);
-    // cfgserver pointed the replica at the keeper, so it repoints it even while automatic failover is off: the primary
-    // may refuse writes until that replica is back.
-    let leaves_keeper = || info.is_some_and(|info| group.external_upstream(info).is_some());
+    // A replica of a former keeper, or of a former address of the primary, is repointed even while automatic failover is
+    // off: the primary may refuse writes until that replica is back. The planner tells these sources from others.
+    let follows_no_member = || info.is_some_and(|info| group.external_upstream(info).is_some());
     match order {
         Order::Promote => {
             let committed = promoting.is_some_and(|open| open.candidates().any(|one| one == (address, run_id)));
@@ -135,7 +135,7 @@ pub(crate) fn broken_rule(
                 Some("no replica is reconfigured while the primary may still change")
             } else if !group.may_attach(address) && !defects::is_on(Mutation::ConfirmerNotRecorded) {
                 Some("a replica that can confirm writes is committed first")
-            } else if group.failover.is_none() && group.config.automatic.is_off(wall) && !leaves_keeper() {
+            } else if group.failover.is_none() && group.config.automatic.is_off(wall) && !follows_no_member() {
                 Some("no instance is repaired while automatic failover is off")
             } else {
                 None

@@ -1,0 +1,209 @@
+//! The files of Redis: its data, its ACL file, and edits of its configuration file.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use cfgserver_io::secret::Secret;
+use cfgserver_model::DurationMs;
+use cfgserver_model::resp::split_line;
+
+use crate::redis_config::{RedisCommand, canonical};
+
+impl RedisCommand {
+    fn path(&self, setting: &str, default: &str) -> PathBuf {
+        self.dir().join(self.get(setting).unwrap_or(default))
+    }
+
+    fn snapshot(&self) -> PathBuf {
+        self.path("dbfilename", "dump.rdb")
+    }
+
+    /// The one file of Redis 6, which later versions still load.
+    fn single_append_only_file(&self) -> PathBuf {
+        self.path("appendfilename", "appendonly.aof")
+    }
+
+    fn append_only_files(&self) -> Vec<PathBuf> {
+        let parts = fs::read_dir(self.path("appenddirname", "appendonlydir"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let files = parts.map(|part| part.path()).chain([self.single_append_only_file()]);
+        files.filter(|file| self.is_on("appendonly") && file.exists()).collect()
+    }
+
+    /// Returns the age of the newest file that Redis will load; `None` if it will start empty.
+    pub(crate) fn saved_ms(&self) -> Option<DurationMs> {
+        let mut files = self.append_only_files();
+        if files.is_empty() && self.is_persistent() {
+            files.push(self.snapshot());
+        }
+        // A file from the future, as on a volume with another clock, counts as new.
+        let age = |file: fs::Metadata| {
+            file.modified()
+                .ok()
+                .and_then(|at| at.elapsed().ok())
+                .unwrap_or_default()
+        };
+        let newest = files.iter().filter_map(|file| fs::metadata(file).ok()).map(age).min()?;
+        Some(DurationMs::try_from(newest.as_millis()).unwrap_or(DurationMs::MAX))
+    }
+
+    /// Makes a lone snapshot the first append-only file, and returns its path. With `appendonly yes`, Redis would ignore the snapshot,
+    /// start empty, and later overwrite it. Blocks.
+    pub(crate) fn adopt_snapshot(&self) -> anyhow::Result<Option<PathBuf>> {
+        let (snapshot, target) = (self.snapshot(), self.single_append_only_file());
+        if !self.is_on("appendonly") || !self.append_only_files().is_empty() || !snapshot.exists() {
+            return Ok(None);
+        }
+        let copy = || {
+            let (mut source, draft) = (File::open(&snapshot)?, target.with_extension("draft"));
+            let mut out = File::create(&draft)?;
+            io::copy(&mut source, &mut out)?;
+            out.set_modified(source.metadata()?.modified()?)?;
+            out.sync_all()?;
+            fs::rename(draft, &target)
+        };
+        copy().with_context(|| format!("cannot copy {} to {}", snapshot.display(), target.display()))?;
+        Ok(Some(snapshot))
+    }
+
+    /// Fails if the ACL file would let everyone in: Redis then ignores `requirepass`, and opens the default user.
+    pub(crate) fn check_acl_file(&self, has_password: bool) -> anyhow::Result<()> {
+        let file = self.get("aclfile").filter(|file| has_password && !file.is_empty());
+        // Redis reports a file that it cannot read.
+        let Some((file, Ok(content))) = file.map(|file| (file, fs::read(self.dir().join(file)))) else {
+            return Ok(());
+        };
+        ensure!(
+            String::from_utf8_lossy(&content).lines().any(is_default_user),
+            "the ACL file {file} does not define the user default, so Redis would ignore requirepass and accept clients without a \
+             password. Add \"user default on >PASSWORD ~* &* +@all\" to it; or \"user default off\", with --auth-user"
+        );
+        Ok(())
+    }
+
+    /// Replaces a password that `CONFIG REWRITE` has saved from an earlier start, also in the `user default` line, which overrides
+    /// `requirepass`. Fails if the user has written another password.
+    pub fn with_password(self, password: &Secret) -> anyhow::Result<Self> {
+        let is_changed = self.has_saved_password && self.password().is_some_and(|own| own.bytes() != password.bytes());
+        let Some(file) = self
+            .file
+            .filter(|_| is_changed)
+            .map(|file| Path::new(&self.words[file]))
+        else {
+            ensure!(
+                self.password().is_none_or(|own| own.bytes() == password.bytes()),
+                "the password of --auth-pass-file differs from requirepass of Redis: correct one of them"
+            );
+            return Ok(self);
+        };
+        let edited = edit_lines(file, |line| {
+            if is_default_user(line) {
+                let rules = line.split_whitespace().filter(|rule| !is_password(rule));
+                let granted = quoted(&[b">", password.bytes()].concat());
+                return Some(format!("{} {granted}\n", Vec::from_iter(rules).join(" ")));
+            }
+            let name = setting_name(line).filter(|name| name == "requirepass" || name == "masterauth")?;
+            Some(format!("{name} {}\n", quoted(password.bytes())))
+        });
+        edited.with_context(|| format!("cannot replace the former password in {}", file.display()))?;
+        Self::read(self.words)
+    }
+}
+
+fn is_default_user(line: &str) -> bool {
+    let words = split_line(line.trim().as_bytes()).unwrap_or_default();
+    matches!(words.as_slice(), [keyword, name, ..] if keyword.eq_ignore_ascii_case(b"user") && name[..] == *b"default")
+}
+
+/// Whether an ACL rule is a password's hash, or a password that an earlier start has written.
+fn is_password(rule: &str) -> bool {
+    let words = split_line(rule.as_bytes()).unwrap_or_default();
+    matches!(words.first().and_then(|word| word.first()), Some(b'#' | b'>'))
+}
+
+fn setting_name(line: &str) -> Option<String> {
+    line.split_whitespace().next().map(canonical)
+}
+
+/// Returns any bytes as one word of `redis.conf`.
+pub(crate) fn quoted(value: &[u8]) -> String {
+    let escaped: String = value.iter().map(|byte| format!("\\x{byte:02x}")).collect();
+    format!("\"{escaped}\"")
+}
+
+/// Gives a setting another value in a configuration file, or removes it.
+pub(crate) fn replace_setting(file: &Path, name: &str, value: Option<&str>) -> io::Result<()> {
+    let replacement = value.map(|value| format!("{name} {value}\n")).unwrap_or_default();
+    edit_lines(file, |line| (setting_name(line)? == name).then(|| replacement.clone()))
+}
+
+/// Replaces the lines for which `edit` returns a text. Like `CONFIG REWRITE`, it replaces the file atomically.
+fn edit_lines(file: &Path, edit: impl Fn(&str) -> Option<String>) -> io::Result<()> {
+    let file = fs::canonicalize(file)?;
+    let mut changed = Vec::new();
+    for line in fs::read(&file)?.split_inclusive(|byte| *byte == b'\n') {
+        let replacement = edit(&String::from_utf8_lossy(line));
+        changed.extend(replacement.as_ref().map_or(line, String::as_bytes));
+    }
+    let draft = file.with_extension(format!("tmp-{}", std::process::id()));
+    // Create the draft with mode 0600, because the file can contain passwords.
+    let mut out = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&draft)?;
+    out.write_all(&changed)?;
+    out.set_permissions(fs::metadata(&file)?.permissions())?;
+    out.sync_all()?;
+    fs::rename(draft, file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(folder: &tempfile::TempDir, more: &[&str]) -> RedisCommand {
+        let words = [&["redis-server", "--dir", folder.path().to_str().unwrap()], more].concat();
+        RedisCommand::read(words.into_iter().map(str::to_owned).collect()).unwrap()
+    }
+
+    #[test]
+    fn a_snapshot_counts_as_data_only_if_redis_saves() {
+        let folder = tempfile::tempdir().unwrap();
+        let has_data = |more: &[&str]| read(&folder, more).saved_ms().is_some();
+        assert!(!has_data(&[]));
+        fs::write(folder.path().join("dump.rdb"), "").unwrap();
+        assert!(has_data(&[]) && !has_data(&["--save", ""]) && has_data(&["--appendonly", "yes"]));
+    }
+
+    #[test]
+    fn a_snapshot_never_replaces_an_append_only_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let adopts = |more: &[&str]| read(&folder, more).adopt_snapshot().unwrap().is_some();
+        fs::write(folder.path().join("dump.rdb"), "first").unwrap();
+        assert!(!adopts(&[]) && adopts(&["--appendonly", "yes"]));
+        fs::write(folder.path().join("dump.rdb"), "second").unwrap();
+        assert!(!adopts(&["--appendonly", "yes"]));
+        assert_eq!(fs::read(folder.path().join("appendonly.aof")).unwrap(), b"first");
+    }
+
+    #[test]
+    fn an_acl_file_must_define_the_default_user_if_there_is_a_password() {
+        let folder = tempfile::tempdir().unwrap();
+        for (content, is_closed) in [
+            ("user app on >a\n", false),
+            ("user app on\r\nuser  default off\r\n", true),
+        ] {
+            fs::write(folder.path().join("users.acl"), content).unwrap();
+            let redis = read(&folder, &["--aclfile", "users.acl"]);
+            assert_eq!(redis.check_acl_file(true).is_ok(), is_closed);
+            assert!(redis.check_acl_file(false).is_ok());
+        }
+    }
+}

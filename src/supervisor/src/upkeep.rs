@@ -1,0 +1,147 @@
+//! Watches the supervised Redis, without the nodes: that it demands the password, that it responds, and that it uses the current
+//! certificates and password.
+
+use anyhow::{anyhow, bail};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::secret::Secret;
+use cfgserver_io::tls::{FileStamp, file_stamp};
+use cfgserver_model::{DurationMs, Instant};
+use tracing::{info, warn};
+
+use crate::health::Health;
+use crate::instance::{Instance, is_auth_error, is_silence};
+use crate::monitor::POLL_MS;
+use crate::password::{as_word, grant};
+use crate::{LOG, RunConfig, sleep_ms};
+
+/// How long Redis may be silent before `/live` fails. A restart would not help a command that is only slow.
+const SILENT_MS_MAX: DurationMs = 60_000;
+const FIRST_POLL_MS: DurationMs = 10;
+const TLS_FILES: [&str; 5] = [
+    "tls-cert-file",
+    "tls-key-file",
+    "tls-ca-cert-file",
+    "tls-client-cert-file",
+    "tls-client-key-file",
+];
+
+pub(crate) struct Upkeep<'a> {
+    config: &'a RunConfig,
+    /// Stays open, because a new connection would not trust the old certificate once the CA has changed.
+    own: Instance<'a>,
+    /// The state of the TLS files that Redis has loaded.
+    loaded: Vec<Option<FileStamp>>,
+    /// The changed password that Redis accepts.
+    granted: Option<Secret>,
+    /// The last warning, which is not repeated.
+    warning: Option<String>,
+}
+
+impl<'a> Upkeep<'a> {
+    /// Must be called before Redis starts, so that no change of its files is missed.
+    pub(crate) fn new(config: &'a RunConfig) -> Self {
+        Self {
+            config,
+            own: Instance::own(config),
+            loaded: tls_stamps(config),
+            granted: None,
+            warning: None,
+        }
+    }
+
+    /// Returns only with a reason to stop Redis.
+    pub(crate) async fn run(mut self, health: &Health, clock: Clock) -> anyhow::Error {
+        if let Err(fault) = self.check_password().await {
+            return fault;
+        }
+        // `None` until Redis has loaded its data, which may take hours.
+        let mut replied_at: Option<Instant> = None;
+        loop {
+            match self.own.info().await {
+                Ok(info) => {
+                    replied_at = (!info.loading).then(|| clock.now());
+                    if !info.loading {
+                        self.pass_on_changes().await;
+                    }
+                }
+                Err(fault) if is_silence(&fault) => {}
+                Err(_) => replied_at = replied_at.map(|_| clock.now()),
+            }
+            let is_hung = replied_at.is_some_and(|at| clock.now().since(at) >= SILENT_MS_MAX);
+            health.set_hang(is_hung.then(|| format!("Redis has not responded for {} s", SILENT_MS_MAX / 1_000)));
+            sleep_ms(POLL_MS).await;
+        }
+    }
+
+    /// Fails if Redis serves clients without the password that was configured.
+    async fn check_password(&self) -> anyhow::Result<()> {
+        if self.config.password.initial.is_none() || !self.config.user.is_empty() {
+            return Ok(());
+        }
+        let (mut anonymous, mut delay_ms) = (Instance::own(self.config).with_password(None), FIRST_POLL_MS);
+        loop {
+            match anonymous.call(&["PING"]).await {
+                Ok(_) => bail!(
+                    "Redis accepts clients without a password, although one is configured: its ACL rules override requirepass. \
+                     Give the user default that password in them"
+                ),
+                Err(fault) if is_auth_error(&fault) => return Ok(()),
+                Err(_) => sleep_ms(delay_ms).await,
+            }
+            delay_ms = POLL_MS.min(delay_ms + FIRST_POLL_MS);
+        }
+    }
+
+    async fn pass_on_changes(&mut self) {
+        let faults = [self.reload_certificates().await, self.grant_password().await];
+        let warning = faults.into_iter().find_map(Result::err).map(|fault| fault.to_string());
+        if let Some(new) = warning.as_ref().filter(|_| warning != self.warning) {
+            warn!(target: LOG, "{new}");
+        }
+        self.warning = warning;
+    }
+
+    /// Redis reads all TLS files again when one of them is set. It refuses a certificate whose key has not been replaced yet.
+    async fn reload_certificates(&mut self) -> anyhow::Result<()> {
+        let stamps = tls_stamps(self.config);
+        if stamps == self.loaded {
+            return Ok(());
+        }
+        let reloading = async {
+            let file = self.own.setting("tls-cert-file").await?;
+            self.own.call(&["CONFIG", "SET", "tls-cert-file", &file]).await
+        };
+        reloading
+            .await
+            .map_err(|fault| anyhow!("Redis cannot load the changed certificates: {fault}"))?;
+        self.loaded = stamps;
+        info!(target: LOG, "Redis has loaded the changed certificates");
+        Ok(())
+    }
+
+    /// Lets Redis accept a changed password beside the old one, and use it as a replica. Instances that restart know only the new one.
+    async fn grant_password(&mut self) -> anyhow::Result<()> {
+        let changed = self.config.password.changed();
+        let Some(password) = changed.filter(|changed| Some(changed) != self.granted.as_ref()) else {
+            return Ok(());
+        };
+        let granting = async {
+            let words = grant(&self.config.user, &password);
+            self.own.call(&words.each_ref().map(String::as_str)).await?;
+            self.own
+                .call(&["CONFIG", "SET", "masterauth", &as_word(&password)])
+                .await
+        };
+        granting
+            .await
+            .map_err(|fault| anyhow!("Redis does not take the changed password: {fault}"))?;
+        self.granted = Some(password);
+        info!(target: LOG, "the password file has changed: Redis accepts the old and the new password until it restarts");
+        Ok(())
+    }
+}
+
+fn tls_stamps(config: &RunConfig) -> Vec<Option<FileStamp>> {
+    let files = TLS_FILES.iter().filter_map(|name| config.redis.get(name));
+    files.map(|file| file_stamp(&config.redis.dir().join(file))).collect()
+}

@@ -1,0 +1,74 @@
+//! Data that exists before `cfgserver run` does: running instances, and snapshots.
+
+use std::fs;
+
+use cfgserver_test_support::{FAILOVER, Value, wait_until};
+
+use super::pods::Pods;
+
+/// Puts a running group of two, whose primary is not the one of `--first`, under `run` in this order.
+fn move_in(order: [usize; 2]) {
+    let Some(mut pods) = Pods::prepare(2) else { return };
+    pods.start_plain(1, None);
+    pods.start_plain(0, Some(1));
+    for (count, pod) in (1..).zip(order) {
+        let mut client = pods.direct(1);
+        assert_eq!(client.call(&["INCR", "count"]), Value::Integer(count));
+        assert_eq!(client.call(&["WAIT", "1", "0"]), Value::Integer(1));
+        pods.stop(pod);
+        pods.start(pod);
+        wait_until("it is ready", FAILOVER, || {
+            pods.readiness(pod).as_deref() == Some("ready")
+        });
+    }
+    pods.wait_ready();
+    (0..2).for_each(|pod| assert_eq!(pods.direct(pod).call(&["GET", "count"]).text(), "2"));
+}
+
+#[test]
+fn running_instances_move_in_replica_first() {
+    move_in([0, 1]);
+}
+
+#[test]
+fn running_instances_move_in_primary_first() {
+    move_in([1, 0]);
+}
+
+#[test]
+fn a_stopped_group_moves_in_with_the_primary_that_its_files_name() {
+    let Some(mut pods) = Pods::prepare(2) else { return };
+    pods.start_plain(1, None);
+    pods.start_plain(0, Some(1));
+    let mut client = pods.direct(1);
+    client.call(&["SET", "on both", "1"]);
+    assert_eq!(client.call(&["WAIT", "1", "0"]), Value::Integer(1));
+    pods.stop(0);
+    client.call(&["SET", "only on the primary", "1"]);
+    pods.stop(1);
+    pods.start(0);
+    pods.wait_for_reason(0, "waiting for its primary");
+    pods.start(1);
+    pods.wait_ready();
+    (0..2).for_each(|pod| assert_eq!(pods.direct(pod).call(&["DBSIZE"]), Value::Integer(2)));
+}
+
+/// The primary has `appendonly yes`, and returns at another address.
+#[test]
+fn a_snapshot_is_restored_while_failover_is_off() {
+    let Some(mut pods) = Pods::running(2) else { return };
+    let (mut client, snapshot) = (pods.direct(0), pods.folder(0).join("dump.rdb"));
+    wait_until("the snapshot is saved", FAILOVER, || client.call(&["SAVE"]).is_ok());
+    let backup = fs::read(&snapshot).unwrap();
+    client.call(&["RENAME", "born", "by accident"]);
+    assert!(pods.node.call(&["SENTINEL", "SET", "shop", "failover", "off"]).is_ok());
+    pods.stop(0);
+    pods.lose_volume(0);
+    fs::write(&snapshot, backup).unwrap();
+    pods.move_with_stale_name(0);
+    pods.publish_names();
+    pods.start(0);
+    let is_restored = |pod| pods.direct(pod).call(&["EXISTS", "born"]) == Value::Integer(1);
+    wait_until("both have the backup", FAILOVER, || is_restored(0) && is_restored(1));
+    assert_eq!(pods.primary(), Some(0));
+}
