@@ -31,6 +31,7 @@ fn missing_programs() -> Vec<&'static str> {
         ("unshare", "--version"),
         ("setpriv", "--version"),
         ("prlimit", "--version"),
+        ("openssl", "version"),
         ("redis-server", "--version"),
     ];
     let absent = |(name, word): &(&'static str, &str)| {

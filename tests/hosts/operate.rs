@@ -16,6 +16,7 @@ mod joined;
 mod losses;
 mod operator;
 mod options;
+mod process;
 mod proxies;
 mod proxy_starts;
 mod releases;
@@ -24,7 +25,9 @@ mod run;
 mod server;
 mod shards;
 mod steps;
+mod supervision;
 mod tally;
+mod tls;
 mod todo;
 mod writer;
 

@@ -1,10 +1,10 @@
 //! A Redis server on a host of its own, and groups of them.
 
 use std::net::Ipv4Addr;
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 use std::path::Path;
 
-use cfgserver_test_support::{self as support, Value};
+use cfgserver_test_support::{self as support, Service, Value};
 
 use crate::enclosure::FOLDER;
 use crate::network::Host;
@@ -33,6 +33,10 @@ impl Redis {
     pub(crate) fn start(&mut self) {
         // An instance that is out of its group refuses even PING.
         self.redis.start_with(self.host.command("redis-server"), is_master_down);
+    }
+
+    pub(crate) fn process_mut(&mut self) -> &mut Service {
+        &mut self.redis.process
     }
 
     /// Whether it is a primary, by its own word.
@@ -67,17 +71,12 @@ fn is_master_down(reply: &Value) -> bool {
     reply.text().starts_with("MASTERDOWN")
 }
 
+// No `DerefMut`: the `restart` methods would start Redis outside its network namespace.
 impl Deref for Redis {
     type Target = support::Redis;
 
     fn deref(&self) -> &Self::Target {
         &self.redis
-    }
-}
-
-impl DerefMut for Redis {
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut self.redis
     }
 }
 

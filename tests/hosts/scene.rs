@@ -262,12 +262,12 @@ impl Scene {
     }
 
     pub(crate) fn kill_redis(&mut self, place: Place) {
-        self.groups[place.0].members[place.1].process.kill();
+        self.groups[place.0].members[place.1].process_mut().kill();
         self.silence(self.ip(place));
     }
 
     pub(crate) fn freeze_redis(&mut self, place: Place) {
-        self.groups[place.0].members[place.1].process.freeze();
+        self.groups[place.0].members[place.1].process_mut().freeze();
         self.silence(self.ip(place));
     }
 
@@ -316,8 +316,8 @@ impl Scene {
             }
         }
         for member in self.groups.iter_mut().flat_map(|group| &mut group.members) {
-            member.process.thaw();
-            if !member.process.is_running() {
+            member.process_mut().thaw();
+            if !member.process_mut().is_running() {
                 member.start();
             }
             self.reach.speaks(member.host.ip, ms());

@@ -10,6 +10,8 @@ use super::fleet::{Fleet, Group, published_by};
 use super::operator;
 use super::proxies::Proxy;
 use super::server::Server;
+use super::supervision::Forwarded;
+use super::tls;
 use crate::node::Node;
 
 /// What is not well; `None` if all is.
@@ -61,7 +63,35 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
         };
         (!glance.is_ok()).then(|| format!("node {} says {}", node.id, glance.problems()))
     });
-    of_status.or_else(|| fleet.proxies.iter().find_map(Proxy::read_complaint))
+    of_status
+        .or_else(|| fleet.proxies.iter().find_map(Proxy::read_complaint))
+        .or_else(|| {
+            fleet
+                .groups
+                .iter()
+                .find_map(|group| check_supervised(fleet, group).err())
+        })
+}
+
+/// Each instance under `cfgserver run` is ready, forwards to the primary, and presents the certificate that is in its file.
+fn check_supervised(fleet: &Fleet, group: &Group) -> Result<(), String> {
+    for member in group.members.iter().filter(|member| member.is_supervised()) {
+        let (address, patience) = (member.address, member.host.site().patience);
+        member.readiness()?;
+        let forwarded = Forwarded::connect(address, &group.access, patience);
+        let reached = forwarded
+            .map_err(|error| format!("{address} does not forward: {error}"))?
+            .server;
+        if Some(reached) != fleet.published(&group.name) {
+            return Err(format!("{address} forwards to {reached}, which is not the primary"));
+        }
+        if let Some([ca, certificate, _]) = &group.access.tls
+            && !tls::presents(address, ca, certificate, patience)
+        {
+            return Err(format!("{address} does not present {}", certificate.display()));
+        }
+    }
+    Ok(())
 }
 
 /// Without a password, a node refuses changes and large requests, however it came into the cluster.

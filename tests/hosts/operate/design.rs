@@ -46,6 +46,8 @@ pub(crate) struct Design {
     pub(crate) has_short_wait: bool,
     /// It has [`CONFIRMING_REPLICAS`] 1. Not with a short wait: a replica that is given up is exempt from the promises.
     pub(crate) protects_writes: bool,
+    /// Its instances run under `cfgserver run`, and its client writes through their forwarders.
+    pub(crate) is_supervised: bool,
 }
 
 const fn design(name: &'static str, release: Release, size: usize) -> Design {
@@ -59,6 +61,7 @@ const fn design(name: &'static str, release: Release, size: usize) -> Design {
         has_names: false,
         has_short_wait: false,
         protects_writes: false,
+        is_supervised: false,
     }
 }
 
@@ -98,12 +101,15 @@ pub(crate) const DESIGNS: [Design; 14] = [
     Design {
         is_secret: true,
         has_tls: true,
+        is_supervised: true,
         ..design("vault", Release::Redis7, 2)
     },
     Design {
         has_log: true,
         has_names: true,
         protects_writes: true,
+        is_secret: true,
+        is_supervised: true,
         ..design("stock", Release::Redis8, 3)
     },
     Design {

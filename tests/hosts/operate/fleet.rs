@@ -19,8 +19,9 @@ use super::joined::Joined;
 use super::operator::{self, Done, PASSWORD, USER};
 use super::proxies::Proxy;
 use super::releases::Programs;
-use super::server::{Access, STARTED, Server};
+use super::server::{Access, Server};
 use super::shards::Shards;
+use super::supervision::{self, Supervision};
 use crate::enclosure::{FOLDER, NAMES};
 use crate::keeper::Keeper;
 use crate::moment::wait_for;
@@ -96,7 +97,6 @@ impl Fleet {
         };
         publish_names(&fleet.hosts);
         fleet.nodes.iter_mut().for_each(Node::start);
-        fleet.start_groups();
         fleet.shards = Shards::start_all(&fleet.hosts, &fleet.programs, seed);
         if has_joined {
             fleet.joined = Joined::start(&fleet.hosts, &fleet.programs);
@@ -121,8 +121,19 @@ impl Fleet {
             operator::ask(&fleet.nodes[0], &words).filter(Value::is_ok)
         });
         fleet.command(&["changes", "resume"]);
+        wait_for("cfgserver run has a login", FORMED, || {
+            supervision::create_user(&fleet.nodes[0])
+        });
+        fleet.start_groups();
         fleet.start_keepers();
         fleet.write_first_file();
+        // `run` creates its groups, and the fleet file takes them over.
+        let servers = fleet.groups.iter().flat_map(|group| &group.members);
+        for server in servers.filter(|server| server.is_supervised()) {
+            wait_for(&format!("{} is ready", server.name()), FORMED, || {
+                server.readiness().ok()
+            });
+        }
         // On a busy machine some servers take long to reply, or to copy, and keepers to report.
         let mut done = fleet.apply(&[]);
         for _ in 0..10 {
@@ -145,21 +156,30 @@ impl Fleet {
     }
 
     fn start_groups(&mut self) {
-        let tls = self.certificates("redis");
         for (number, design) in DESIGNS.iter().enumerate() {
-            let access = Access {
-                password: design.is_secret.then(|| design::password(design.name)),
-                tls: design.has_tls.then(|| tls.clone()),
-                has_names: design.has_names,
-            };
             let options = if design.has_log { "appendonly yes\n" } else { "" };
             let port = FIRST_PORT + u16::try_from(number).unwrap();
-            let hosts = design::places(number, design.size).into_iter();
+            let hosts = design::places(number, design.size);
+            let password_file = design.is_secret.then(|| format!("{}.password", design.name));
+            if let Some(file) = &password_file {
+                operator::write_secret(file, &design::password(design.name));
+            }
+            let access = Access {
+                password_file,
+                tls: design.has_tls.then(|| self.certificates(design.name)),
+                has_names: design.has_names,
+                supervision: design.is_supervised.then(|| Supervision {
+                    group: design.name.to_owned(),
+                    nodes: self.nodes.iter().map(|node| node.address()).collect(),
+                    first: (self.hosts[hosts[0]].ip, port).into(),
+                    hosts: self.hosts.iter().map(|host| host.ip).collect(),
+                }),
+            };
             let member = |host: usize| {
                 let host = &self.hosts[host];
                 Server::new(host, port, design.release, &access, &self.programs, options)
             };
-            let members = hosts.map(member).collect();
+            let members = hosts.into_iter().map(member).collect();
             self.groups.push(Group {
                 name: design.name.to_owned(),
                 access,
@@ -169,8 +189,8 @@ impl Fleet {
         }
     }
 
-    /// Files for TLS: the CA, a certificate and its key.
-    fn certificates(&self, name: &str) -> [PathBuf; 3] {
+    /// Issues or renews a certificate, and returns the files for TLS: the CA, the certificate and its key.
+    pub(crate) fn certificates(&self, name: &str) -> [PathBuf; 3] {
         let (certificate, key) = self.authority.issue(name);
         [self.authority.ca(), certificate, key]
     }
@@ -306,7 +326,7 @@ impl Fleet {
     /// The password of a pool: that of its groups.
     pub(crate) fn password_of(&self, pool: &str) -> Option<String> {
         let group = self.groups.iter().find(|group| group.name.starts_with(pool));
-        group.and_then(|group| group.access.password.clone())
+        group.and_then(|group| group.access.password())
     }
 
     // ---- who is who
@@ -361,12 +381,15 @@ impl Fleet {
     pub(crate) fn start(&mut self, addresses: &[SocketAddr]) {
         self.launch(addresses);
         for address in addresses {
+            let Some(limit) = self.server(*address).map(|server| server.host.site().start_limit) else {
+                continue;
+            };
             // One that was ending by itself is started once more.
             let mut replies = || {
                 self.launch(&[*address]);
-                self.server(*address).is_none_or(|server| server.replies())
+                self.server(*address).is_none_or(Server::has_started)
             };
-            wait_for(&format!("{address} replies"), STARTED, || replies().then_some(()));
+            wait_for(&format!("{address} replies"), limit, || replies().then_some(()));
         }
     }
 

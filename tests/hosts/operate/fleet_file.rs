@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::fleet::Group;
-use super::operator;
 use super::server::Access;
 use crate::enclosure::FOLDER;
 
@@ -70,9 +69,7 @@ impl FleetFile {
     /// Writes a group as it is now, with the file that has its password.
     pub(crate) fn add(&mut self, group: &Group) {
         let mut section = Section::default();
-        if let Some(password) = &group.access.password {
-            let file = format!("{}.password", group.name);
-            operator::write_secret(&file, password);
+        if let Some(file) = &group.access.password_file {
             let value = format!("{{ file = \"{file}\" }}");
             section.settings.insert("auth-pass".to_owned(), value);
         }

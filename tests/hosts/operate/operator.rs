@@ -154,10 +154,11 @@ pub(crate) fn backup(nodes: &[Node], file: &Path) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(errors) }
 }
 
-/// Writes a file that only its owner may read.
+/// Writes a file that only its owner may read. The file is replaced atomically, because running processes read it.
 pub(crate) fn write_secret(name: &str, text: &str) {
     use std::os::unix::fs::PermissionsExt;
-    let path = folder().join(name);
-    fs::write(&path, text).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
+    let draft = folder().join("draft");
+    fs::write(&draft, text).unwrap();
+    fs::set_permissions(&draft, fs::Permissions::from_mode(0o600)).unwrap();
+    fs::rename(draft, folder().join(name)).unwrap();
 }

@@ -107,6 +107,11 @@ impl Excuses {
             self.forgiven.insert(group, 0);
         }
     }
+
+    /// The instance is a healthy replica again, so that the next one that stops excuses no loss.
+    pub(crate) fn bring_back(&mut self, group: usize, address: SocketAddr) {
+        self.away.retain(|of, away| (*of, *away) != (group, address));
+    }
 }
 
 impl Run {

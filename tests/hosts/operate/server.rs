@@ -5,34 +5,43 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cfgserver_test_support::Service;
 use cfgserver_test_support::checkers::writes::ip;
 use cfgserver_test_support::client::{Client, Value};
 
 use super::design::host_name;
+use super::operator;
+use super::process::ServerProcess;
 use super::releases::{Programs, Release};
+use super::supervision::{self, Supervision};
 use crate::enclosure::FOLDER;
-use crate::moment::wait_for;
+use crate::moment::{ms, wait_for};
 use crate::network::Host;
 use crate::wall_clock::WallClock;
 
-const PATIENCE: Duration = Duration::from_secs(2);
-pub(crate) const STARTED: Duration = Duration::from_secs(60);
+/// How long a step waits for `cfgserver run` to start Redis.
+const ROLE_FOUND_MS: u64 = 3_000;
 /// A server that speaks TLS at its address has a plain port so much higher, for the clients of the run.
 const PLAIN_PORT: u16 = 1_000;
 
 /// How clients and nodes get in.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Access {
-    /// The password of the group.
-    pub(crate) password: Option<String>,
+    /// The file in the operator's folder that has the group's current password.
+    pub(crate) password_file: Option<String>,
     /// Files for TLS: the CA, the certificate and its key.
     pub(crate) tls: Option<[PathBuf; 3]>,
     /// Whether servers announce the names of their hosts, and operators use these.
     pub(crate) has_names: bool,
+    /// Set if the servers run under `cfgserver run`.
+    pub(crate) supervision: Option<Supervision>,
 }
 
 impl Access {
+    pub(crate) fn password(&self) -> Option<String> {
+        let file = operator::folder().join(self.password_file.as_ref()?);
+        Some(fs::read_to_string(file).unwrap())
+    }
+
     /// Where the clients of the run reach a server that is published at `address`.
     pub(crate) fn plain(&self, address: SocketAddr) -> SocketAddr {
         let shift = if self.tls.is_some() { PLAIN_PORT } else { 0 };
@@ -50,10 +59,15 @@ impl Access {
     /// A connection that is logged in.
     pub(crate) fn connect(&self, address: SocketAddr, patience: Duration) -> std::io::Result<Client> {
         let mut client = Client::reach(self.plain(address), patience)?;
-        if let Some(password) = &self.password {
-            client.try_call(&["AUTH", password])?;
-        }
+        self.log_in(&mut client)?;
         Ok(client)
+    }
+
+    pub(crate) fn log_in(&self, client: &mut Client) -> std::io::Result<()> {
+        if let Some(password) = self.password() {
+            client.try_call(&["AUTH", &password])?;
+        }
+        Ok(())
     }
 }
 
@@ -66,7 +80,8 @@ pub(crate) struct Server {
     folder: PathBuf,
     /// Lines of the configuration with which it was first started.
     options: String,
-    pub(crate) process: Service,
+    pub(crate) process: ServerProcess,
+    launched_at: u64,
     /// From the next start on, its wall clock is what the runner says.
     clock: Option<WallClock>,
 }
@@ -88,7 +103,8 @@ impl Server {
             access: access.clone(),
             folder: PathBuf::from(format!("{FOLDER}/{}-{port}", host.name)),
             options: options.to_owned(),
-            process: Service::default(),
+            process: ServerProcess::new(access.supervision.as_ref()),
+            launched_at: 0,
             clock: None,
         };
         server.begin(programs);
@@ -104,19 +120,28 @@ impl Server {
             access: Access::default(),
             folder: self.folder.with_extension("stranger"),
             options: String::new(),
-            process: Service::default(),
+            process: ServerProcess::new(None),
+            launched_at: 0,
             clock: None,
         };
         server.begin(programs);
         server
     }
 
-    /// Starts it without any data.
+    /// Starts it without any data. Does not wait for `run`, whose group may not exist yet.
     fn begin(&mut self, programs: &Programs) {
         _ = fs::remove_dir_all(&self.folder);
         fs::create_dir_all(&self.folder).unwrap();
         self.forget();
-        self.start(programs);
+        if self.is_supervised() {
+            self.launch(programs);
+        } else {
+            self.start(programs);
+        }
+    }
+
+    pub(crate) fn is_supervised(&self) -> bool {
+        self.access.supervision.is_some()
     }
 
     /// Takes away what was written into its configuration since it was first started, as a new container does.
@@ -144,11 +169,16 @@ impl Server {
             "port {plain}\nbind {ip}\nprotected-mode no\ndir {folder}\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 5\n\
              rdbcompression no\n{options}"
         );
-        if let Some(password) = &self.access.password {
-            text.push_str(&format!("requirepass {password}\nmasterauth {password}\n"));
-        }
-        if self.access.has_names {
-            text.push_str(&format!("replica-announce-ip {}\n", host_name(self.ip())));
+        if self.is_supervised() {
+            // `run` sets the password and the name. It must need no delay: it does not start an empty primary beside a replica with data.
+            text.push_str("repl-diskless-sync-delay 0\n");
+        } else {
+            if let Some(password) = self.access.password() {
+                text.push_str(&format!("requirepass {password}\nmasterauth {password}\n"));
+            }
+            if self.access.has_names {
+                text.push_str(&format!("replica-announce-ip {}\n", host_name(self.ip())));
+            }
         }
         if let Some([ca, certificate, key]) = &self.access.tls {
             let port = self.address.port();
@@ -167,10 +197,14 @@ impl Server {
         if let Some(clock) = self.clock.as_ref().filter(|_| self.release.takes_clock()) {
             clock.give(&mut command);
         }
+        if let Some(supervision) = &self.access.supervision {
+            supervision.wrap(&mut command, self.address, &self.access);
+        }
         command
             .arg(programs.of(self.release))
             .arg(self.folder.join("redis.conf"));
         self.process.start(&mut command, &self.log());
+        self.launched_at = ms();
     }
 
     /// Whether it ended because its data is from a newer release: it had copied an instance that was upgraded before it.
@@ -180,18 +214,28 @@ impl Server {
         String::from_utf8_lossy(end).contains("Can't handle RDB format version")
     }
 
-    /// The same, and waits until it replies.
+    /// Launches it, and waits until it [has started](Self::has_started).
     #[track_caller]
     pub(crate) fn start(&mut self, programs: &Programs) {
         self.launch(programs);
-        self.wait_for_reply();
+        wait_for(
+            &format!("{} replies", self.name()),
+            self.host.site().start_limit,
+            || self.has_started().then_some(()),
+        );
     }
 
-    #[track_caller]
-    pub(crate) fn wait_for_reply(&self) {
-        wait_for(&format!("{} replies", self.name()), STARTED, || {
-            self.replies().then_some(())
-        });
+    /// Whether a step may continue after a launch. `run` starts Redis only when the nodes name its role, and the step that this one
+    /// interrupts may have taken them away. The checks after the round wait for that Redis.
+    pub(crate) fn has_started(&mut self) -> bool {
+        let has_waited = self.is_supervised() && ms() >= self.launched_at + ROLE_FOUND_MS;
+        self.replies() || has_waited && self.process.is_running()
+    }
+
+    /// Succeeds if `run` reports the instance as ready.
+    pub(crate) fn readiness(&self) -> Result<(), String> {
+        let readiness = supervision::readiness(self.address, self.host.site().patience);
+        readiness.map_err(|why| format!("{} is not ready: {why}", self.address))
     }
 
     pub(crate) fn replies(&self) -> bool {
@@ -238,17 +282,18 @@ impl Server {
 
     /// One request on a connection of its own; `None` when there is no reply.
     pub(crate) fn call(&self, words: &[&str]) -> Option<Value> {
-        let mut client = self.access.connect(self.address, PATIENCE).ok()?;
+        let mut client = self.access.connect(self.address, self.host.site().patience).ok()?;
         client.try_call(words).ok()
     }
 
-    /// The value of a setting.
+    /// The same in another database.
     pub(crate) fn call_in(&self, database: &str, words: &[&str]) -> Option<Value> {
-        let mut client = self.access.connect(self.address, PATIENCE).ok()?;
+        let mut client = self.access.connect(self.address, self.host.site().patience).ok()?;
         client.try_call(&["SELECT", database]).ok()?;
         client.try_call(words).ok()
     }
 
+    /// The value of a setting.
     pub(crate) fn setting(&self, name: &str) -> Option<String> {
         Some(self.call(&["CONFIG", "GET", name])?.field(name)?.to_owned())
     }

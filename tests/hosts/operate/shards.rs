@@ -11,7 +11,7 @@ use cfgserver_test_support::client::{Client, Value};
 
 use super::fleet_file::quoted;
 use super::releases::{Programs, Release};
-use super::server::{Access, STARTED, Server};
+use super::server::{Access, Server};
 use super::writer::Book;
 use crate::crew::Stop;
 use crate::moment::{last, wait_for};
@@ -128,7 +128,7 @@ impl Shards {
         }
         for (pair, (_, [first, last])) in nodes.chunks(2).zip(SHARDS) {
             pair[0].call(&["CLUSTER", "ADDSLOTSRANGE", first, last]);
-            wait_for("a replica knows its primary", STARTED, || {
+            wait_for("a replica knows its primary", pair[0].host.site().start_limit, || {
                 let id = pair[0].call(&["CLUSTER", "MYID"])?;
                 pair[1].call(&["CLUSTER", "REPLICATE", id.text()]).filter(Value::is_ok)
             });

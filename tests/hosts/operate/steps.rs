@@ -15,6 +15,7 @@ mod regions;
 mod restarts;
 mod shards;
 mod splits;
+mod supervised;
 
 use super::checks::Kind;
 use super::run::Run;
@@ -92,6 +93,9 @@ const OF_EVERY_FLEET: &[Step] = &[
     planned("move-node", 1, nodes::move_node),
     planned("transfer-leader", 3, nodes::transfer_leader),
     planned("restore", 2, nodes::restore),
+    planned("rolling-restart", 2, supervised::rolling_restart),
+    planned("new-password", 2, supervised::new_password),
+    planned("renew-certificate", 1, supervised::renew_certificate),
     accident("takeover", 3, regions::take_over),
     accident("lost-majority", 2, shards::lose_majority),
     accident("unelected-replica", 1, shards::lose_shard),
@@ -116,4 +120,6 @@ const OF_EVERY_FLEET: &[Step] = &[
     accident("mishap", 1, mishaps::strike),
     accident("abandoned-transfer", 1, nodes::abandon_transfer),
     accident("kill-node", 1, nodes::kill_node),
+    accident("redis-crash", 1, supervised::crash),
+    accident("isolated-primary", 1, supervised::isolate_primary),
 ];

@@ -1,4 +1,5 @@
-//! A client of one group: looks its primary up, writes unique numbers there, and asks whether a replica has each.
+//! A client of one group: writes unique numbers to its primary, and asks whether a replica has each. It looks the primary up on the
+//! nodes, or connects to the forwarder of a ready instance if the group runs under `cfgserver run`.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,6 +9,7 @@ use cfgserver_test_support::checkers::writes::{Outcome, Write};
 use cfgserver_test_support::client::{Client, Value};
 
 use super::server::Access;
+use super::supervision::{Forwarded, Supervision};
 use crate::crew::Stop;
 use crate::moment::{last, ms};
 use crate::writer::{key, primary_of};
@@ -107,19 +109,42 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn run(self) {
-        let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
         let (mut turn, mut number) = (0, 0);
         while !self.stop.is_set() {
-            match self.look_up(&mut turn) {
-                Some(primary) => self.write_to(primary, &mut number),
-                None => {
-                    number += 1;
-                    self.book
-                        .note(number, nowhere, Outcome::Refused, "no node names a primary".to_owned());
-                }
+            let connected = match &self.access.supervision {
+                Some(supervision) => self.write_through_forwarder(supervision, &mut turn, &mut number),
+                None => self.write_directly(&mut turn, &mut number),
+            };
+            if let Err(error) = connected {
+                number += 1;
+                let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+                self.book.note(number, nowhere, Outcome::Refused, error);
             }
             last(PACE_MS);
         }
+    }
+
+    /// Fails if there was no connection to write on.
+    fn write_directly(&self, turn: &mut usize, number: &mut u32) -> Result<(), String> {
+        let primary = self.look_up(turn).ok_or("no node names a primary")?;
+        let client = self.access.connect(primary, PATIENCE);
+        let mut client = client.map_err(|error| format!("{primary}: {error}"))?;
+        self.write_to(&mut client, primary, number);
+        Ok(())
+    }
+
+    /// Fails if there was no connection to write on.
+    fn write_through_forwarder(
+        &self,
+        supervision: &Supervision,
+        turn: &mut usize,
+        number: &mut u32,
+    ) -> Result<(), String> {
+        let instance = supervision.next_ready(turn, PATIENCE).ok_or("no instance is ready")?;
+        let forwarded = Forwarded::connect(instance, &self.access, PATIENCE);
+        let mut forwarded = forwarded.map_err(|error| format!("the forwarder of {instance}: {error}"))?;
+        self.write_to(&mut forwarded.client, forwarded.server, number);
+        Ok(())
     }
 
     /// The primary as the next node that replies names it.
@@ -133,17 +158,10 @@ impl Writer {
     }
 
     /// Writes until something fails.
-    fn write_to(&self, primary: SocketAddr, number: &mut u32) {
-        let mut client = match self.access.connect(primary, PATIENCE) {
-            Ok(client) => client,
-            Err(error) => {
-                *number += 1;
-                return self.book.note(*number, primary, Outcome::Refused, error.to_string());
-            }
-        };
+    fn write_to(&self, client: &mut Client, primary: SocketAddr, number: &mut u32) {
         while !self.stop.is_set() {
             *number += 1;
-            let (outcome, error) = self.write(&mut client, *number);
+            let (outcome, error) = self.write(client, *number);
             // A reply that comes too late would count as that to the next request.
             let is_late = outcome.is_done() && !error.is_empty();
             self.book.note(*number, primary, outcome, error);

@@ -147,6 +147,7 @@ pub(super) fn move_group(run: &mut Run) {
     instances.retain(|address| *address != leaves);
     instances.push(to);
     run.fleet.groups[group].members.push(joins);
+    run.fleet.start(&[to]);
     run.todo.leaves(group, leaves);
     plan_and_apply(run, &[]);
 }

@@ -123,6 +123,10 @@ impl Outage {
         let servers = &mut run.fleet.groups[group].members;
         servers.iter_mut().for_each(|server| server.process.kill());
         run.fleet.start(&[survivor]);
+        // `cfgserver run` first gives the primary time to come back.
+        within(Duration::from_millis(FAILOVER_MS), || {
+            run.fleet.server(survivor)?.replies().then_some(())
+        });
         run.say(format!(
             "all instances of {name} are killed, and {survivor} comes back with a snapshot from {WRITES_MS} ms before"
         ));

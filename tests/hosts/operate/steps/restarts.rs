@@ -51,10 +51,21 @@ pub(super) fn forgive_redis_6(run: &mut Run, (group, member): (usize, usize)) {
     }
 }
 
+/// What clients write to a primary that is back with less is lost with its role. `cfgserver run` must not start such a primary.
+fn forgive_return(run: &mut Run, (group, member): (usize, usize)) {
+    let server = &run.fleet.groups[group].members[member];
+    if !server.is_supervised() {
+        run.books.came_back.insert(server.address, ms());
+    }
+}
+
 /// Clients write to a primary that is back with less, and it stays if they have written more than they would get back. So nodes that see
 /// it late, on a busy machine, are right to leave it.
 fn forgive_late_nodes(run: &mut Run, (group, member): (usize, usize), saved_at: u64) {
     let one = &run.fleet.groups[group];
+    if one.members[member].is_supervised() {
+        return;
+    }
     let process = one.members[member].fact("server", "run_id");
     let is_seen = |node: &Node| {
         let known = node.try_call(&["SENTINEL", "MASTER", &one.name]);
@@ -84,7 +95,7 @@ pub(super) fn old_snapshot(run: &mut Run) {
     let who = name(run, (group, member));
     let address = run.take_away(group, member);
     run.fleet.groups[group].members[member].process.kill();
-    run.books.came_back.insert(address, ms());
+    forgive_return(run, (group, member));
     run.fleet.start(&[address]);
     run.say(format!(
         "the primary of {who} is killed, and comes back with a snapshot from {WRITES_MS} ms before"
@@ -103,7 +114,7 @@ pub(super) fn emptied(run: &mut Run) {
     let server = &mut run.fleet.groups[group].members[member];
     server.process.kill();
     server.empty();
-    run.books.came_back.insert(address, ms());
+    forgive_return(run, (group, member));
     run.fleet.start(&[address]);
     run.say(format!("the primary of {who} is killed, and comes back empty"));
     run.meanwhile();
