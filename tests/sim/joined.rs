@@ -17,6 +17,7 @@
 //! 8. A list that clients rebuild in transactions has the elements of one of them.
 //! 9. The counter of a rate limiter, which its first hit gives a time, never outlives its window.
 //! 10. Users of a presence set whom only one side writes are there as that side left them.
+//! 11. Writes that are far apart in time give the value of a single Redis, whichever side decides: see `symmetry`.
 //!
 //! After a loss of data or notes, 4, 5, 8 and 10 are not judged; after a flush, 9; after a second loss, 2 only for later writes.
 
@@ -24,6 +25,7 @@ mod clients;
 mod process;
 mod scripts;
 mod server;
+mod symmetry;
 mod world;
 
 use world::World;
@@ -75,12 +77,13 @@ const GOALS: &[&str] = &[
     "operator: asked",
     "restart: with all data",
     "write: lost against a younger one",
+    "write: stranded",
 ];
 
 fn run(seed: u64, story: Story) -> Run {
     let mut world = World::new(seed, story);
     Run {
-        result: panics::catch(|| world.run()),
+        result: panics::catch(|| world.run().and_then(|()| symmetry::check(seed, &mut world.story))),
         fingerprint: vec![world.chance.next()],
         coverage: world.coverage,
         story: world.story.into_lines(),

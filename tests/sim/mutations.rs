@@ -65,6 +65,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::RestartTrustsLastRelay
             | Mutation::PartOfBatchSentAgain
             | Mutation::OlderWriteWins
+            | Mutation::NewerWritesNotRepeated
             | Mutation::ExpiryPassedOn
             | Mutation::CopiedFromEmptySide,
         ) => (simulator == Kind::Joined).then_some(20_000),

@@ -157,6 +157,7 @@ impl Simulation {
             .iter()
             .map(|runs| (runs.pool.name.clone(), runs.pool.version));
         let report = ProxyReport {
+            refused: false,
             address: format!("10.8.0.{}:22121", proxy + 1),
             kind: "nutcracker".to_owned(),
             state: ProxyState::Runs,

@@ -14,6 +14,7 @@ mod pools;
 mod recorder;
 mod replies;
 mod report;
+mod saver;
 mod session;
 
 use std::collections::BTreeMap;
@@ -31,11 +32,12 @@ pub use pools::query_pools;
 use recorder::Recorder;
 pub use recorder::{NodeFault, TrackerStatus};
 use replies::NodeInfo;
-pub use report::{ProxyReport, ProxyState, RestartPermit, deregister, forget_proxy, report};
+pub use report::{ProxyReport, ProxyState, RestartPermit, deregister, forget_proxy, report, report_denial};
+pub use saver::save_states;
 use session::Session;
 
 use crate::run::Board;
-use crate::state::{SavedState, StateDir};
+use crate::state::SavedState;
 use crate::{Config, NeededGroups};
 
 /// Timeout for connecting to a node, and separately for its first reply.
@@ -95,7 +97,7 @@ struct CandidateNode {
 }
 
 impl GroupTracker {
-    pub fn new(config: &Config, dir: Arc<StateDir>, saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
+    pub fn new(config: &Config, saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
         Self {
             nodes: config.nodes.clone(),
             connector: Arc::new(Connector::new(config)),
@@ -104,7 +106,7 @@ impl GroupTracker {
             needs_replicas: config.is_for_bdrp() || config.hook.is_some() || !config.pools.reads.is_empty(),
             refresh_ms: config.pace.refresh_ms,
             needed: board.needed.subscribe(),
-            recorder: Recorder::new(dir, saved, board.clone(), clock),
+            recorder: Recorder::new(saved, board.clone(), clock),
             board,
             clock,
         }

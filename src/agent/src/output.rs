@@ -20,6 +20,7 @@ mod members;
 mod names;
 mod plan;
 mod pools;
+mod process;
 mod proxy;
 mod release;
 mod requests;
@@ -41,6 +42,7 @@ use anyhow::anyhow;
 use cfgserver_client::pending_file;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
+use cfgserver_io::watch;
 pub use check::{MappingReport, check_mapping, missing_programs};
 use clients::BdrpAllowlist;
 use pools::TrackedPools;
@@ -92,6 +94,13 @@ impl ProxyOutput {
             status_changed,
             tasks: commands.tasks,
         })
+    }
+
+    /// From now on, host names follow the primaries of these tables without waiting for [`ProxyOutput::apply`].
+    pub fn follow_primaries(&self, tables: watch::Receiver<Arc<RoutingTable>>) {
+        if let Some(proxy) = &self.proxy {
+            proxy.follow_primaries(tables);
+        }
     }
 
     /// Returns the groups and pools that the proxy's config and the hook need. The result changes

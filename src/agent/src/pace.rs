@@ -260,8 +260,7 @@ impl Pacer {
         let (first, last) = self.changes?;
         let quiet = last.plus(self.pace.debounce_ms);
         if self.is_free && self.refusals == 0 {
-            // The host names already point to the new primaries.
-            // Still debounce, because writing and checking the file would delay the name updates of the next switch.
+            // The host names already point to the new primaries. Still debounce, to write the file once for a burst of switches.
             return Some(quiet.min(first.plus(self.pace.debounce_max_ms)));
         }
         let (switched, max_ms) = self.expected.unwrap_or((quiet, self.pace.debounce_max_ms));

@@ -11,7 +11,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use crate::deliver::{Delivery, DeliveryStatus};
-use crate::follow::{Connector, GroupTracker, OpenSwitches, ProxyReport, RestartPermit, deregister, report};
+use crate::follow::{
+    Connector, GroupTracker, OpenSwitches, ProxyReport, RestartPermit, deregister, report, save_states,
+};
 use crate::state::{cannot, read_status};
 use crate::status::{AgentStatus, WRITE_INTERVAL_MS, groups};
 use crate::{
@@ -75,9 +77,15 @@ impl Agent {
             table: board.table.subscribe(),
             following: board.tracking.subscribe(),
             delivering: board.delivering.subscribe(),
+            report_denial: board.report_denial.subscribe(),
             clock,
         };
-        let follower = GroupTracker::new(config, dir, saved, board.clone(), clock);
+        let follower = GroupTracker::new(config, saved, board.clone(), clock);
+        tasks.spawn(
+            "save",
+            save_states(dir, board.clone(), board.unsaved.subscribe(), tasks.stopping()),
+        );
+        output.follow_primaries(board.table.subscribe());
         let deliver = Delivery::new(config, board.clone(), clock).run(output, delivery.stopping());
         let report = report(Connector::new(config), board.clone(), clock);
         delivery.spawn("deliver", deliver);
@@ -130,6 +138,7 @@ struct StatusWriter {
     table: watch::Receiver<Arc<RoutingTable>>,
     following: watch::Receiver<TrackerStatus>,
     delivering: watch::Receiver<DeliveryStatus>,
+    report_denial: watch::Receiver<Option<String>>,
     clock: Clock,
 }
 
@@ -167,7 +176,9 @@ impl StatusWriter {
         if delivering.seen.as_ref() != Some(&table) {
             delivering.pending_since.get_or_insert(self.clock.wall());
         }
+        let report_denial = self.report_denial.borrow().clone();
         let status = AgentStatus {
+            report_denial,
             written: self.clock.wall(),
             cluster: table.cluster.clone(),
             groups: groups(&names, &table, &following),
@@ -193,6 +204,11 @@ pub struct Board {
     /// Whether the cluster permits a restart for a planned change.
     pub restart_permit: watch::Sender<RestartPermit>,
     pub delivering: watch::Sender<DeliveryStatus>,
+    /// The newest state for the disk, and why the last one could not be saved.
+    pub unsaved: watch::Sender<Option<SavedState>>,
+    pub save_fault: watch::Sender<Option<String>>,
+    /// Why the nodes refuse the agent's reports.
+    pub report_denial: watch::Sender<Option<String>>,
 }
 
 /// Publishes a value, waking the receivers only if it has changed.

@@ -41,6 +41,9 @@ pub struct AgentStatus {
     pub groups: BTreeMap<String, GroupStatus>,
     /// Progress of applying the latest addresses to the proxy and the hook.
     pub delivering: DeliveryStatus,
+    /// Why the nodes refuse the agent's reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report_denial: Option<String>,
 }
 
 /// The agent's view of one group.
@@ -133,6 +136,7 @@ impl AgentStatus {
         if let Some(fault) = &following.save_fault {
             faults.push(format!("the state cannot be saved: {fault}"));
         }
+        faults.extend(self.report_denial.clone());
         self.delivery_faults(now, &mut faults);
         faults
     }

@@ -172,12 +172,13 @@ impl RoutingTable {
         is_news
     }
 
-    /// Returns the pools whose topology is from before the cutover that has moved the primary of one of these groups, which are sorted.
-    pub fn pools_behind_cutover(&self, groups: &[String]) -> BTreeSet<String> {
+    /// Returns the pools whose topology is from before the cutover that has moved the primary of one of these groups.
+    pub fn pools_behind_cutover(&self, groups: &BTreeSet<String>) -> BTreeSet<String> {
         let is_behind = |document: &TrackedTopology| {
             document.servers.iter().any(|server| {
-                let group = groups.binary_search_by(|name| name.as_str().cmp(server.group.as_str()));
-                let route = group.ok().and_then(|at| self.routes.get(&groups[at]));
+                let route = groups
+                    .get(server.group.as_str())
+                    .and_then(|group| self.routes.get(group));
                 let has_moved = |route: &Route| route.version > document.version && !is_at(server, route.primary);
                 route.is_some_and(has_moved) && document.is_being_split(server)
             })
@@ -296,6 +297,11 @@ pub struct ReadReplicas {
 }
 
 impl TrackedTopology {
+    /// Whether a primary has moved since the `known` topology.
+    pub fn has_moved_since(&self, known: &Self) -> bool {
+        self.moved > known.version
+    }
+
     /// Returns the pool's name on the nodes: for joined pools, that of the local side.
     pub fn effective_pool(&self) -> &str {
         self.side.as_deref().unwrap_or(&self.pool)
@@ -398,7 +404,7 @@ mod tests {
             let mut table = RoutingTable::default();
             table.update_pool(serde_json::from_str(document).unwrap());
             table.update_route(group, route);
-            table.pools_behind_cutover(&[group.to_owned()]).contains("p")
+            table.pools_behind_cutover(&[group.to_owned()].into()).contains("p")
         };
         assert!(is_behind("half", route(2, 6, &[])));
         assert!(!is_behind("half", route(1, 6, &[])), "only a setting has changed");

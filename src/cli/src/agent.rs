@@ -155,7 +155,8 @@ pub(super) fn run(verb: Option<&AgentSubcommand>, config: &Config) -> u8 {
 
 fn run_agent(config: &Config) -> u8 {
     let mut runtime = runtime::Builder::new_multi_thread();
-    runtime.worker_threads(2).thread_name("cfgserver-agent");
+    // Delivery and the status file each block a thread while they sync. Lookups and host names must not wait for them.
+    runtime.worker_threads(4).thread_name("cfgserver-agent");
     run_on(&mut runtime, config.log_level, config.log_format, async {
         let mut signals = StopSignals::new()?;
         let clock = Clock::start();
@@ -195,6 +196,11 @@ fn check(config: &Config) -> anyhow::Result<u8> {
         config.file.display(),
         count_with_verb(followed.unmatched as u64, "server", ["does", "do"])
     );
+    if config.proxy.is_some()
+        && let Some(denial) = runtime.block_on(cfgserver_agent::follow::report_denial(config))
+    {
+        anyhow::bail!("{}: {denial}", config.file.display());
+    }
     Ok(EXIT_OK)
 }
 

@@ -115,6 +115,8 @@ listed_enum! {
         PartOfBatchSentAgain,
         /// A delayed write overwrites a newer one.
         OlderWriteWins,
+        /// A delayed reset is dropped if newer writes build on it.
+        NewerWritesNotRepeated,
         /// A key expiry is relayed as a deletion.
         ExpiryPassedOn,
         /// A decider that has lost its mark continues to act as the decider.

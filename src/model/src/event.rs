@@ -130,6 +130,8 @@ pub enum EventKind {
     },
     /// `+reboot`
     Reboot(InstanceRef),
+    /// `+unreadable`, `-unreadable` (cfgserver extension): a replica begins or ceases to reply `LOADING` or `MASTERDOWN`.
+    Unreadable { instance: InstanceRef, is_over: bool },
     /// `+role-change` (`agrees`) or `-role-change`
     RoleChange {
         instance: InstanceRef,

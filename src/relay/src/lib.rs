@@ -9,7 +9,7 @@
 //! start    both marks -> decider and start offsets          mark     replication progress, stored in a key on each side
 //! units    commands -> transactions, expiries identified    signal   in-band messages; noter produces the notes
 //! relay    units of both streams -> batches, copy requests  batch    batches, copy requests and their Lua scripts
-//! unfit    commands that are unsafe in joined pools
+//! unfit    commands that are unsafe in joined pools   stranded writes that only a keeper's archive has
 //! ```
 //!
 //! `cfgserver_keeper` runs the relay, and `cfgserver_state` records which pools are joined.
@@ -24,6 +24,7 @@ mod noter;
 mod relay;
 mod signal;
 mod start;
+mod stranded;
 mod timeline;
 mod touched;
 mod unfit;
@@ -39,5 +40,6 @@ pub use noter::{FieldExpiryStyle, KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, S
 pub use relay::{BigKey, Conflict, Relay, RelayCounters, RelayExit, RelayLimits, RelayOrder, RelaySide};
 pub use signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};
 pub use start::{DesiredRoles, ObservedSide, StartPlan, UndecidedError};
+pub use stranded::{StrandedRange, StrandedWrites};
 pub use unfit::{BIG_KEYS_REASON, incompatibilities};
 pub use units::{StreamItem, StreamUnit, UnitAssembler};

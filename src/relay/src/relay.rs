@@ -14,9 +14,11 @@ mod copies;
 mod decider;
 mod expiries;
 mod flights;
+mod late_writes;
 mod lookups;
 mod members;
 mod outbox;
+mod rival_log;
 mod scout;
 mod sender;
 mod unsettled;
@@ -26,9 +28,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_state::keepers::ReplicationIds;
-use flights::{InFlightQueue, InFlightUnit};
+use flights::{InFlightQueue, InFlightUnit, OutgoingItem, WriteOrigin};
 use lookups::ExpiryTimes;
 use outbox::Outbox;
+use rival_log::RivalLog;
 use scout::{PartlyLostBatch, UnitClassifier};
 use unsettled::UnsettledKeys;
 pub use unsettled::{BigKey, Conflict};
@@ -37,6 +40,7 @@ use super::batch::{Batch, CopyRequest, ExpiryLookup, KeyDump};
 use super::mark::{FillMode, RelayMark};
 use super::signal::RelaySignal;
 use super::start::StartPlan;
+use super::stranded::StrandedWrites;
 use super::timeline::Timeline;
 use super::touched::WriteIndex;
 use super::units::{StreamItem, StreamUnit};
@@ -149,6 +153,9 @@ pub struct Relay {
     follower_times: Timeline,
     /// The batch that the decider has partly lost in a failover, if any.
     straddled: Option<PartlyLostBatch>,
+    /// Writes that only a keeper had. They join the unit of this relay's first mark, which is kept until the decider has it.
+    stranded: Vec<OutgoingItem>,
+    stranded_flight: Option<Arc<InFlightUnit>>,
 
     /// Follower offset up to which writes were sent. Up to `echoed` they have reappeared in the
     /// decider's stream.
@@ -182,6 +189,7 @@ pub struct Relay {
     overwritten: BTreeSet<Bytes>,
     /// The decider's writes that may be newer than in-flight writes of the follower.
     rivals: WriteIndex,
+    rival_log: RivalLog,
     decider_times: Timeline,
     /// Send time and stream offset of the last batch observed in the decider's stream. Anything
     /// after it was written later.
@@ -228,6 +236,8 @@ impl Relay {
             flights: InFlightQueue::default(),
             follower_times: Timeline::default(),
             straddled: None,
+            stranded: Vec::new(),
+            stranded_flight: None,
             sent: decider.applied,
             echoed: follower.confirmed,
             sent_seen: decider.confirmed,
@@ -245,6 +255,7 @@ impl Relay {
             applied_links: VecDeque::new(),
             overwritten: BTreeSet::new(),
             rivals: WriteIndex::default(),
+            rival_log: RivalLog::default(),
             decider_times: Timeline::default(),
             last_echo: None,
             round_trip_ms: 0,
@@ -262,6 +273,17 @@ impl Relay {
             ids: [start.decider, 1 - start.decider].map(|at| start.ids[at].clone()),
             first: [decider, follower],
         }
+    }
+
+    /// Sends writes that `side` has lost to the decider, in one batch. Must be called before the first unit.
+    pub fn deliver_stranded(&mut self, side: RelaySide, writes: StrandedWrites) {
+        let item = |(write, at_ms, expiry)| OutgoingItem::Write(write, WriteOrigin::Stranded { side, at_ms, expiry });
+        self.stranded.extend(writes.finish().map(item));
+    }
+
+    /// Whether the decider may still lack writes of [`Relay::deliver_stranded`].
+    pub fn has_stranded(&self) -> bool {
+        !self.stranded.is_empty() || self.stranded_flight.is_some()
     }
 
     /// Whether the relay has room for more units of the decider's stream.
@@ -435,6 +457,8 @@ impl Relay {
             false => self.judged.min(self.scout.seen),
         };
         self.rivals.sweep(seen);
+        self.rival_log.sweep(seen);
+        self.stranded_flight.take_if(|flight| flight.end <= self.echoed);
         self.decider_times.forget_until(seen);
         self.follower_times.forget_until(self.echoed);
     }

@@ -15,6 +15,7 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_state::keepers::ReplicationIds;
 
 use super::mark::{BatchStamp, FillMode, RelayMark};
+use super::stranded::StrandedRange;
 
 /// The state of one side when a relay starts. The relay claims the first side, then the second,
 /// then verifies that it still holds the first; otherwise the two marks could be from before and
@@ -65,6 +66,8 @@ pub struct StartPlan {
     pub planned_ms: u64,
     /// Whether each side is emptied together with its first mark.
     pub flushes: bool,
+    /// For each side, where to look for writes that it has lost before the other side had them.
+    pub stranded: [Option<StrandedRange>; 2],
 }
 
 /// Returns the highest offset, at most `offset`, that a side shares with history `id`. `None` if
@@ -107,6 +110,23 @@ fn choose_decider(last: usize, wished: usize, rests: [ResumePoint; 2], marks: [&
     source
         .filter(|at| !is_rolled_back(*at))
         .or((wished != last).then_some(wished))
+}
+
+/// Returns where the history continues that `side` has left, if `other`, with this mark, was still reading it.
+fn stranded_range(side: &ObservedSide, other: &ObservedSide, mark: &RelayMark) -> Option<StrandedRange> {
+    let kept = match shared_until(&side.ids, &mark.id, u64::MAX) {
+        Some(u64::MAX) => return None,
+        Some(fork) => fork,
+        None if side.mark.is_none() => 0,
+        // It has restarted from an append-only file, which does not show where it ends.
+        None => return None,
+    };
+    let is_intact = |own: &RelayMark| shared_until(&other.ids, &own.id, u64::MAX) == Some(u64::MAX);
+    Some(StrandedRange {
+        id: mark.id.clone(),
+        after: mark.applied.max(kept),
+        may_deliver: side.mark.as_ref().is_none_or(is_intact),
+    })
 }
 
 impl StartPlan {
@@ -219,6 +239,7 @@ impl StartPlan {
         behind[decider] = readable(decider, behind[decider], u64::MAX).min(first[follower].conflicts_checked);
         let ids = sides.each_ref().map(|side| side.ids.clone());
         Ok(Self {
+            stranded: [0, 1].map(|at| stranded_range(&sides[at], &sides[1 - at], marks[1 - at]?).filter(|_| !flushes)),
             decider,
             marks: first,
             read_after: behind,

@@ -23,6 +23,7 @@ struct Member {
     removed: u64,
     /// A write that commutes with no other write to the member.
     ordered: u64,
+    reset: u64,
     last: u64,
     /// The lowest score that it was given; `None` is an unknown one.
     score: Option<Score>,
@@ -94,6 +95,10 @@ pub(super) struct KeyWrites {
     pub(super) returned: u64,
     /// A write whose keys depend on each other.
     pub(super) linked: u64,
+    /// A write of the decider that the follower has repeated as its own.
+    pub(super) restored: u64,
+    /// A write that discards the key or a part of it.
+    pub(super) overwritten: u64,
     /// A write that must not be replayed after a copy.
     pub(super) doubtful: u64,
     pub(super) replaced: u64,
@@ -223,6 +228,24 @@ impl KeyWrites {
         }
     }
 
+    /// Returns the offset of the last write that gave the part that `touch` names a value regardless of its former one.
+    pub(super) fn last_reset_of(&self, touch: &KeyTouch) -> u64 {
+        let of_part = match &touch.part {
+            KeyPart::Whole | KeyPart::Scores => 0,
+            KeyPart::Time => self.time_replaced,
+            KeyPart::Member(_, name) => self.members.get(&name[..]).map_or(0, |member| member.reset),
+        };
+        of_part.max(self.replaced)
+    }
+
+    /// Returns the offset of the last write that `touch` would wrongly undo or change if it were applied after it.
+    pub(super) fn last_rival_of(&self, touch: &KeyTouch) -> u64 {
+        match touch.overwrites() {
+            true => self.last_to(touch),
+            false => self.last_reset_of(touch),
+        }
+    }
+
     /// Whether the writes after offset `since` overwrite part of what `touch` writes.
     pub(super) fn overwrites(&self, touch: &KeyTouch, since: u64) -> bool {
         match touch.way {
@@ -233,6 +256,9 @@ impl KeyWrites {
     }
 
     fn add(&mut self, touch: &KeyTouch, end: u64) {
+        if touch.overwrites() && touch.part != KeyPart::Time {
+            self.overwritten = end;
+        }
         if touch.part == KeyPart::Whole && touch.way != AccessKind::Replaces {
             self.ordered = end;
         }
@@ -259,6 +285,9 @@ impl KeyWrites {
                     };
                 }
                 member.last = end;
+                if touch.resets() {
+                    member.reset = end;
+                }
                 match way {
                     AccessKind::Replaces => member.replaced = end,
                     AccessKind::Adds => member.added = end,

@@ -25,7 +25,7 @@ pub use known::KnownProxies;
 pub use registry::{AllowlistSupport, ProxyRegistry, ProxyRow, RunningPool, UnroutedRow};
 pub use report::{
     COOLDOWN_MS_MAX, COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ObservedProxy, ProxyReport, ProxyRequest, ProxyState,
-    ProxyUpdate, char_sign_flag, is_localhost,
+    ProxyUpdate, REFUSED_STATE, char_sign_flag, is_localhost,
 };
 pub use ring_id::{ring_id, ring_id_of_document};
 pub use routing::{ProxyRouting, ROUTING_PREFIX, UnroutedReason, UnroutedServer};

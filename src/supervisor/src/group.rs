@@ -29,6 +29,8 @@ pub(crate) struct Member {
     pub(crate) unfit: String,
     /// Whether a failover would promote the replica despite `unfit`, as with a smaller `maxmemory`.
     pub(crate) is_last_resort: bool,
+    /// Whether the replica is connected to its source in another region, where no automatic failover promotes it.
+    pub(crate) follows_remotely: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -59,6 +61,10 @@ struct StatusRow {
     unfit: String,
     #[serde(default)]
     last_resort: bool,
+    #[serde(default)]
+    remote: bool,
+    #[serde(default)]
+    follows: bool,
 }
 
 impl Member {
@@ -75,6 +81,7 @@ impl Member {
             last_error: text("last-error"),
             unfit: String::new(),
             is_last_resort: false,
+            follows_remotely: false,
         })
     }
 
@@ -110,6 +117,7 @@ impl Group {
             anyhow::Ok(Member {
                 unfit,
                 is_last_resort,
+                follows_remotely: row.is_some_and(|row| row.remote && row.follows),
                 ..member
             })
         };

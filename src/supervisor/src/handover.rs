@@ -28,7 +28,7 @@ const LINGER_MS: DurationMs = 3_000;
 const ABANDONED_MS: DurationMs = 1_500;
 const NO_SUCCESSOR: &str = "no replica is staying";
 /// How long the exit of this process is delayed to tell the leader that Redis has ended.
-const REPORT_LIMIT: Duration = Duration::from_secs(1);
+const REPORT_LIMIT: Duration = Duration::from_secs(3);
 const REPORT_RETRY_MS: DurationMs = 10;
 
 /// Tells the leader that Redis has ended, by asking for its role as the next start will. If it was the primary, the leader then fails
@@ -48,8 +48,9 @@ pub(crate) async fn report_exit(config: &RunConfig, me: &StartReport, nodes: &Mu
             }
         }
     };
-    // Without an answer, the nodes notice the crash by themselves.
-    _ = tokio::time::timeout(REPORT_LIMIT, asking).await;
+    if tokio::time::timeout(REPORT_LIMIT, asking).await.is_err() {
+        warn!(target: LOG, "the leader has not acted on the end of Redis: a failover waits for down-after-milliseconds, or the next start");
+    }
 }
 
 /// Returns when Redis may be stopped, or after half of the grace period, which leaves it time to save.

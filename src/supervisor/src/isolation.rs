@@ -142,6 +142,7 @@ mod tests {
             last_error: String::new(),
             unfit: String::new(),
             is_last_resort: false,
+            follows_remotely: false,
         });
         let mut its = healthy_info("a", Role::Primary);
         its.acking_replicas.all = acking;

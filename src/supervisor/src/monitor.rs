@@ -142,7 +142,7 @@ impl Monitor<'_, '_> {
         if let Some(replica) = group.replicas.iter().find(|replica| is_this(replica)) {
             // During a failover even an ineligible replica stays ready, because it still forwards to the primary.
             ensure!(
-                replica.can_take_over() || group.is_promoting,
+                replica.can_take_over() || replica.follows_remotely || group.is_promoting,
                 "this replica could not be promoted: {}",
                 replica.unfit
             );

@@ -222,6 +222,12 @@ impl<'a> Nodes<'a> {
         self.require(&[&words, settings].concat()).await
     }
 
+    /// Removes the group's own value of a setting.
+    pub(crate) async fn inherit(&mut self, setting: &str) -> anyhow::Result<()> {
+        self.require(&["CFG", "INHERIT", self.config.group.as_str(), setting])
+            .await
+    }
+
     /// Lets this process's user log in on the nodes with one more password, unless it can already. Returns whether it could not.
     pub(crate) async fn grant_own_password(&mut self, password: &Secret) -> anyhow::Result<bool> {
         let mut login = self.config.nodes.login.clone();

@@ -7,7 +7,7 @@ use cfgserver_model::pools::UNSETTLED_SET_KEY;
 use cfgserver_model::writes::MemberType;
 use cfgserver_relay::{
     Batch, BatchStamp, CopyRequest, ExpiryLookup, KeyDump, ObservedSide, Relay, RelayExit, RelayOrder, RelaySide,
-    StartPlan, UnitAssembler,
+    StartPlan, StrandedWrites, UnitAssembler,
 };
 
 use super::server::{COMMAND_BYTES, Server, name_of};
@@ -305,12 +305,22 @@ impl Process {
                 [0, 1].map(|at| Reader::behind(start.read_after[at], side(at))),
             );
             let names = std::mem::take(&mut self.names);
-            self.relay = Some(Box::new(Relay::new(
-                start.clone(),
-                names,
-                world.setup.limits,
-                world.now,
-            )));
+            let mut relay = Relay::new(start.clone(), names, world.setup.limits, world.now);
+            for (at, range) in start.stranded.iter().enumerate() {
+                let Some(range) = range else { continue };
+                let (mut writes, archive) = (StrandedWrites::default(), world.archives.get(&range.id));
+                let commands = archive.into_iter().flatten().zip(1..);
+                for (words, number) in commands.skip((range.after / COMMAND_BYTES) as usize) {
+                    writes.push(words.clone(), number * COMMAND_BYTES);
+                }
+                world
+                    .coverage
+                    .add("write: stranded", writes.take_commands(true).len() as u64);
+                if range.may_deliver {
+                    relay.deliver_stranded(side(at), writes);
+                }
+            }
+            self.relay = Some(Box::new(relay));
             world.wish.fill = None;
         }
     }

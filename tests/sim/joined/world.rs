@@ -1,7 +1,10 @@
 //! Two primaries, their noters, the link and the relays. The seed decides who takes the next step, and what fails.
 
+use std::collections::BTreeMap;
+
 use cfgserver_relay::{
-    DesiredRoles, FieldExpiryStyle, FillMode, ObservedSide, RelayLimits, RelaySignal, StartPlan, StreamAnnotator,
+    DesiredRoles, FieldExpiryStyle, FillMode, NOTE_INTERVAL_MS, ObservedSide, RelayLimits, RelaySignal, StartPlan,
+    StreamAnnotator,
 };
 use cfgserver_state::keepers::ReplicationIds;
 use cfgserver_test_support::chance::Chance;
@@ -9,7 +12,7 @@ use cfgserver_test_support::chance::Chance;
 use super::clients::Ledger;
 use super::process::Process;
 use super::scripts::MARK;
-use super::server::{COMMAND_BYTES, Server, words};
+use super::server::{COMMAND_BYTES, Server, Words, words};
 use crate::record::{Coverage, Story};
 
 const BEGIN_MS: u64 = 100_000;
@@ -95,6 +98,8 @@ pub(super) struct World {
     /// The noter of each side, and the next command for it.
     noters: [Option<(StreamAnnotator, usize)>; 2],
     pub(super) kept_behind: [u64; 2],
+    /// The streams that the keepers have archived, by replication id.
+    pub(super) archives: BTreeMap<String, Vec<Words>>,
     /// The relay that has claimed each side last.
     pub(super) claimed: [u64; 2],
     pub(super) is_linked: bool,
@@ -130,6 +135,7 @@ impl World {
             servers: ["a", "b"].map(Server::with_id),
             noters: [None, None],
             kept_behind: [0; 2],
+            archives: BTreeMap::new(),
             claimed: [0; 2],
             is_linked: true,
             is_calm: false,
@@ -351,9 +357,7 @@ impl World {
                     self.is_rolled_back |= lost > 0;
                     self.coverage.add("restart: with all data", u64::from(lost == 0));
                 }
-                self.servers[at].fail_over(length - lost, id.clone());
-                self.kept_behind[at] = self.kept_behind[at].min(self.servers[at].head());
-                self.start_noter(at);
+                self.go_back(at, length - lost, &id);
             }
         }
         if fault == Fault::UnknownHistory {
@@ -369,6 +373,44 @@ impl World {
         self.ledger.may_lose_all |=
             (self.losses > 1 || is_filled) && is_early || self.losses > 1 && fault == Fault::UnknownHistory;
         self.note_loss(self.losses == 1 && !self.is_rolled_back);
+    }
+
+    /// A side continues with only so many commands of its stream, under a new id.
+    pub(super) fn go_back(&mut self, at: usize, commands: usize, id: &str) {
+        let server = &mut self.servers[at];
+        self.archives.insert(server.ids.id.clone(), server.stream.clone());
+        server.fail_over(commands, id.to_owned());
+        self.kept_behind[at] = self.kept_behind[at].min(server.head());
+        self.start_noter(at);
+    }
+
+    /// Stops all relays, with nothing of theirs on its way.
+    pub(super) fn remove_relays(&mut self) {
+        self.processes.clear();
+    }
+
+    /// Lets time pass in a partition.
+    pub(super) fn wait_apart(&mut self, ms: u64) {
+        for step_ms in [0, NOTE_INTERVAL_MS, ms] {
+            self.now += step_ms;
+            self.take_notes();
+        }
+        let mut processes = std::mem::take(&mut self.processes);
+        processes.iter_mut().for_each(|process| process.read_near(self));
+        self.processes = processes;
+    }
+
+    /// Joins both sides, of which `full` has the first keys, and waits until all is quiet.
+    pub(super) fn join(&mut self, full: usize) {
+        (0..2).for_each(|at| self.start_noter(at));
+        _ = self.server(full).run(&words("SET first 0"));
+        self.server(full).commit();
+        self.calm(Self::is_quiet);
+    }
+
+    pub(super) fn settle(&mut self) -> Result<(), String> {
+        self.calm(Self::is_quiet);
+        self.failure.take().map_or(Ok(()), Err)
     }
 
     fn kill_relays(&mut self) {

@@ -10,7 +10,7 @@ use tracing::{error, info, warn};
 
 use crate::follow::pools::PoolReply;
 use crate::run::{Board, publish};
-use crate::state::{SavedState, StateDir};
+use crate::state::SavedState;
 use crate::table::is_at;
 use crate::{NeededGroups, Route, RouteUpdate, WrongClusterError};
 
@@ -57,7 +57,6 @@ pub struct NodeFault {
 
 /// Persists and publishes the routing information received from nodes.
 pub(super) struct Recorder {
-    dir: Arc<StateDir>,
     pub(super) saved: SavedState,
     /// Whether `saved` has changes that are not yet on disk.
     unsaved: bool,
@@ -68,13 +67,12 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(dir: Arc<StateDir>, saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
+    pub(super) fn new(saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
         let status = TrackerStatus {
             moved: saved.moved.clone(),
             ..TrackerStatus::default()
         };
         Self {
-            dir,
             saved,
             unsaved: false,
             status,
@@ -276,33 +274,13 @@ impl Recorder {
         status.behind.iter().chain(&status.contradicting).cloned().collect()
     }
 
-    /// Persists the state, then publishes the routing table.
-    ///
-    /// The table is published even if saving fails: a full disk must not keep the proxy on the old
-    /// primary after a failover. The next call retries the save.
+    /// Publishes the routing table, and has the state saved. A full disk must not keep the proxy on the old primary after a failover, so
+    /// a failed save is only retried.
     pub(super) fn commit(&mut self) {
-        if self.unsaved {
-            match self.dir.save(&self.saved) {
-                Ok(()) => {
-                    self.unsaved = false;
-                    if self.status.save_fault.take().is_some() {
-                        info!(target: "cfgserver::agent", "the state can be saved again");
-                    }
-                }
-                Err(fault) => {
-                    let fault = fault.to_string();
-                    if self.status.save_fault.as_ref() != Some(&fault) {
-                        error!(target: "cfgserver::agent", fault, "cannot save the state");
-                    }
-                    self.status.save_fault = Some(fault);
-                }
-            }
+        self.status.save_fault = self.board.save_fault.borrow().clone();
+        if std::mem::take(&mut self.unsaved) || self.status.save_fault.is_some() {
+            self.board.unsaved.send_replace(Some(self.saved.clone()));
         }
-        self.publish();
-    }
-
-    /// Publishes the table without saving it.
-    pub(super) fn publish(&mut self) {
         // Publish the status first, so that it never shows a new address without the time of the change.
         self.publish_status();
         let table = &self.saved.table;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use cfgserver_client::replies::{Fields, Info, ReplyError, classify_error, list};
+use cfgserver_model::replies::is_not_ready_error;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, DurationMs, NodeId, Revision};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
@@ -137,6 +138,7 @@ fn is_healthy(primary: Address, fields: &Fields<'_>) -> bool {
     let host: Option<IpAddr> = fields.get("master-host").and_then(|host| host.parse().ok());
     flags.split(',').all(|flag| !BAD.contains(&flag))
         && fields.get("master-link-status") == Some("ok")
+        && !fields.get("last-error").is_some_and(is_not_ready_error)
         && host.is_none_or(|host| host.to_canonical() == primary.ip)
         && fields.get("master-port") == Some(port.as_str())
         && !is_quarantined(fields)
@@ -156,6 +158,9 @@ pub(super) const REPLICA_CHANNELS: &[&str] = &[
     "+role-change",
     "-role-change",
 ];
+
+/// Channels on which a node announces that a replica refuses reads, and that it serves them again.
+pub(super) const READ_CHANNELS: &[&str] = &["+unreadable", "-unreadable"];
 
 /// Channels whose events are about a pool's topology.
 pub(super) const POOL_CHANNELS: &[&str] = &["+topology", "+reads"];

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_client::ask::request;
+use cfgserver_client::login::error_text;
 use cfgserver_client::replies::printable;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::resp::Reply;
@@ -23,6 +24,7 @@ use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tracing::{debug, info, warn};
 
 use super::{Connector, HANDSHAKE_TIMEOUT, TrackerStatus};
+use crate::Config;
 use crate::run::{Board, publish};
 
 /// Interval between reports while nothing changes.
@@ -90,7 +92,7 @@ fn followed(following: &TrackerStatus) -> Option<(String, Option<Timestamp>)> {
 /// Resends immediately when the tracked node changes.
 pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
     let (mut reports, mut following) = (board.report.subscribe(), board.tracking.subscribe());
-    let (mut known_as, mut is_warned) = (None::<String>, false);
+    let mut known_as = None::<String>;
     loop {
         let report = reports.borrow_and_update().clone();
         let present = followed(&following.borrow_and_update());
@@ -116,17 +118,14 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
                 .await;
                 sent = earlier;
             }
+            if let Ok(denial) = reply.as_ref().map(denial)
+                && let (None, Some(fault)) = (board.report_denial.send_replace(denial.clone()), denial)
+            {
+                warn!(target: "cfgserver::agent", node, fault, "report refused");
+            }
             pause = match &reply {
                 Ok(Reply::Error(fault)) => {
                     let fault = printable(fault);
-                    let kind = ErrorReplyKind::of(&fault);
-                    let lacks_login = kind.requires_auth() || kind == ErrorReplyKind::NotPermitted;
-                    if lacks_login && !std::mem::replace(&mut is_warned, true) {
-                        warn!(
-                            target: "cfgserver::agent", node, fault,
-                            "report refused: maintenance operations will not wait for this proxy until its agent is authorized"
-                        );
-                    }
                     debug!(target: "cfgserver::agent", node, fault, "report refused");
                     REFUSAL_BACKOFF
                 }
@@ -160,6 +159,31 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
             () = tokio::time::sleep(pause) => {}
         }
     }
+}
+
+/// Explains a reply to a report that means that the agent's user may not report.
+fn denial(reply: &Reply) -> Option<String> {
+    let refusal = error_text(reply).map(printable)?;
+    let kind = ErrorReplyKind::of(&refusal);
+    (kind.requires_auth() || kind == ErrorReplyKind::NotPermitted).then(|| {
+        format!(
+            "the nodes refuse this agent's reports, which blocks maintenance: set user and password-file to a user with \
+             +cfg|proxy ({refusal})"
+        )
+    })
+}
+
+/// Returns why the first node that replies would refuse reports. It checks the permission before the arguments, so an incomplete
+/// report shows that, and registers nothing.
+pub async fn report_denial(config: &Config) -> Option<String> {
+    let connector = Connector::new(config);
+    for node in &config.nodes {
+        let incomplete = |_| request(&["CFG", "PROXY", "REPORT", "check"]);
+        if let Ok(reply) = send(&connector, &node.to_string(), incomplete).await {
+            return denial(&reply);
+        }
+    }
+    None
 }
 
 /// Deregisters a proxy that has stopped together with its agent. Otherwise the cluster would treat

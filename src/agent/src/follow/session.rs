@@ -14,7 +14,7 @@ use cfgserver_model::{Instant, Revision};
 use crate::NeededGroups;
 use crate::follow::pools::{ProxyLocation, query_owners, query_pool};
 use crate::follow::replies::{
-    COORDINATED_CHANNEL, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
+    COORDINATED_CHANNEL, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, READ_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
     SubscriptionMessage, read_flagged, read_group, read_healthy_replicas, read_members, read_message,
 };
 use crate::follow::{CandidateNode, Connection, Connector, GroupTracker, HANDSHAKE_TIMEOUT, OpenSwitch, in_contact};
@@ -74,11 +74,7 @@ impl<'f> Session<'f> {
             connection,
             info,
         } = candidate;
-        let mut channels = PRIMARY_CHANNELS.to_vec();
-        if follower.needs_replicas {
-            channels.extend(REPLICA_CHANNELS);
-        }
-        let subscription = subscribe(&follower.connector, &connection, &info, &channels).await?;
+        let subscription = subscribe(&follower.connector, &connection, &info, follower.needs_replicas).await?;
         let home = follower.connector.location(&connection).await?;
         let node = follower.nodes[index].to_string();
         let connected = follower.recorder.connected(&node, &info.cluster, in_contact(&info));
@@ -224,8 +220,8 @@ impl<'f> Session<'f> {
         let all = self.due.len() >= self.needed.groups.len();
         let mut looked_up = BTreeSet::new();
         while !self.due.is_empty() {
-            let due: Vec<String> = std::mem::take(&mut self.due).into_iter().collect();
-            for groups in due.chunks(GROUPS_AT_ONCE) {
+            let due = std::mem::take(&mut self.due);
+            for groups in Vec::from_iter(due.iter().cloned()).chunks(GROUPS_AT_ONCE) {
                 self.look_up(groups).await?;
             }
             // Refresh the topology first: after a split, the new primary serves only some of the old ring's keys.
@@ -233,9 +229,6 @@ impl<'f> Session<'f> {
             self.query_due_pools().await?;
             looked_up.extend(due);
         }
-        // Publish before saving: clients are waiting for the new address, and two fsyncs would dominate that wait.
-        self.follower.recorder.publish();
-        tokio::task::yield_now().await;
         self.follower.recorder.commit();
         // Close the switches after the commit, so that the delivery task never sees one end without its new address.
         self.follower.board.open_switches.send_if_modified(|switching| {
@@ -342,15 +335,19 @@ async fn subscribe(
     connector: &Connector,
     requests: &Connection,
     info: &NodeInfo,
-    channels: &[&str],
+    needs_replicas: bool,
 ) -> Result<Connection, String> {
+    let mut channels = PRIMARY_CHANNELS.to_vec();
+    if needs_replicas {
+        channels.extend(REPLICA_CHANNELS);
+    }
     let mut subscription = connector.open(&requests.peer()?.to_string(), HANDSHAKE_TIMEOUT).await?;
     let second = subscription.node_info(HANDSHAKE_TIMEOUT).await?;
     if (second.id, &second.cluster) != (info.id, &info.cluster) {
         return Err("the address points to more than one node".to_owned());
     }
     let subscribing = async {
-        if let Some(refusal) = add_channels(&mut subscription, channels).await? {
+        if let Some(refusal) = add_channels(&mut subscription, &channels).await? {
             return Err(refusal.to_string());
         }
         // Subscribe to these optional channels separately, because the user's ACL may deny some of them.
@@ -358,6 +355,9 @@ async fn subscribe(
         add_channels(&mut subscription, &[SWITCH_CHANNEL]).await?;
         add_channels(&mut subscription, &[COORDINATED_CHANNEL]).await?;
         add_channels(&mut subscription, POOL_CHANNELS).await?;
+        if needs_replicas {
+            add_channels(&mut subscription, READ_CHANNELS).await?;
+        }
         Ok(())
     };
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, subscribing).await {

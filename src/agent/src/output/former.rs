@@ -32,6 +32,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::follow_method::FollowMethod;
+use super::process::ProxyProcess;
 use super::sockets::SocketOwner;
 
 /// How long to keep scanning for connections to a former primary, since one may be opened while the
@@ -94,10 +95,15 @@ struct FormerPrimaryState {
 
 impl FormerConnections {
     /// Starts the task. `changed` is notified when the proxy must be restarted.
-    pub(super) fn new(tasks: &Tasks, clock: Clock, changed: Arc<Notify>) -> Self {
+    pub(super) fn new(tasks: &Tasks, process: ProxyProcess, clock: Clock, changed: Arc<Notify>) -> Self {
         let shared = Arc::<FormerPrimaryState>::default();
-        tasks.spawn_until_stopped("former connections", shared.clone().run(clock, changed));
+        tasks.spawn_until_stopped("former connections", shared.clone().run(process, clock, changed));
         Self(shared)
+    }
+
+    /// Returns the former primaries whose connections are being closed, or are left to the proxy's `timeout`.
+    pub(super) fn addresses(&self) -> BTreeSet<Address> {
+        lock(&self.0.formers).keys().copied().collect()
     }
 
     pub(super) fn must_restart(&self) -> bool {
@@ -120,14 +126,8 @@ impl FormerConnections {
     /// Schedules closing the connections to `new` of the proxy that listens on `listen`.
     /// Connections to `present`, the addresses that names currently resolve to, are kept: a primary
     /// may have just moved back.
-    pub(super) fn close(
-        &self,
-        new: Vec<FormerPrimary>,
-        present: &BTreeSet<Address>,
-        listen: Option<&str>,
-        now: Instant,
-    ) {
-        listen.unwrap_or_default().clone_into(&mut lock(&self.0.listen));
+    pub(super) fn close(&self, new: Vec<FormerPrimary>, present: &BTreeSet<Address>, listen: &str, now: Instant) {
+        listen.clone_into(&mut lock(&self.0.listen));
         let mut formers = lock(&self.0.formers);
         formers.retain(|address, (former, _)| former.connections.is_some() || !present.contains(address));
         // Do not wake the task: a scan for only the known former primaries would delay the scan for the next ones.
@@ -141,22 +141,17 @@ impl FormerConnections {
     }
 }
 
-/// Returns the local endpoints of the proxy's connections to each of these addresses.
-pub(super) fn connections(listen: Option<&str>, to: &BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>> {
-    let owner = listen.and_then(SocketOwner::of).filter(|_| !to.is_empty());
-    owner.map(|owner| owner.connections(to)).unwrap_or_default()
-}
-
 impl FormerPrimaryState {
-    async fn run(self: Arc<Self>, clock: Clock, changed: Arc<Notify>) {
-        let (mut proxy, mut was_seen) = (None, false);
+    async fn run(self: Arc<Self>, process: ProxyProcess, clock: Clock, changed: Arc<Notify>) {
+        let find = || process.find(lock(&self.listen).clone());
+        let mut was_seen = false;
         let mut answering = FirstKillTimes::new();
         loop {
             self.has_new.notified().await;
-            // Find the proxy's process ahead of a switch, because that scans every process on the host.
-            self.find(&mut proxy);
+            // Find the proxy's process ahead of a switch.
+            was_seen |= find().await.is_some();
             while let Some(last) = self.last_change() {
-                self.find(&mut proxy);
+                let proxy = find().await;
                 was_seen |= proxy.is_some();
                 match &proxy {
                     Some(proxy) => self.look(proxy, &mut answering, clock.now()).await,
@@ -170,13 +165,6 @@ impl FormerPrimaryState {
                 let pause = pause.map_or(CALL_TIMEOUT, |(_, pause)| *pause);
                 let _ = tokio::time::timeout(pause, self.has_new.notified()).await;
             }
-        }
-    }
-
-    fn find(&self, proxy: &mut Option<SocketOwner>) {
-        if proxy.as_ref().is_none_or(SocketOwner::has_exited) {
-            let listen = lock(&self.listen).clone();
-            *proxy = SocketOwner::of(&listen);
         }
     }
 

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use cfgserver_client::pending_file::{Signature, signature};
 use cfgserver_io::net;
+use cfgserver_model::CollectMap;
 use futures_util::future::join_all;
 use rustix::fs::{FlockOperation, flock};
 use tracing::{info, warn};
@@ -137,6 +138,16 @@ impl HostsBlock {
     /// Whether the file has any line of this agent.
     pub(super) fn exists(&self) -> bool {
         !self.split(&fs::read(&self.path).unwrap_or_default()).own.is_empty()
+    }
+
+    /// Returns what the agent's names stand for in the file.
+    pub(super) fn read(&self) -> HostEntries {
+        let own = self.split(&fs::read(&self.path).unwrap_or_default()).own;
+        let entry = |line: &str| {
+            let (ip, name) = line.split_once(char::is_whitespace)?;
+            Some((name.trim().to_owned(), ip.parse().ok()?))
+        };
+        String::from_utf8_lossy(&own).lines().filter_map(entry).collect_map()
     }
 
     /// Removes the block from the file.

@@ -5,13 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use cfgserver_model::{Address, CollectMap, GroupName};
 
+use super::pools::makes_same_file;
 use super::status::{AddressChange, UntrackedServer};
 use crate::config::{ReadFallback, digest};
 use crate::proxy_file::{ProxyKind, ProxyServer, ServerAddresses, Template};
-use crate::{PoolMapping, Route, RoutingTable};
+use crate::{PoolMapping, Route, RoutingTable, TrackedTopology};
 
 /// The mapping from the template's servers, by index, to their groups.
 #[derive(Clone, Debug, Default)]
@@ -287,6 +289,42 @@ pub(super) fn plan(
         differs,
         stuck,
     })
+}
+
+/// The ring with which the proxy's process routes the keys of a pool.
+#[derive(Clone, Debug)]
+pub(super) enum RunningRing {
+    /// The ring does not follow a pool of the cluster.
+    Fixed,
+    Of(Arc<TrackedTopology>),
+    /// The process has yet to restart with a newer one.
+    Replaced,
+}
+
+impl RunningRing {
+    /// Whether the addresses in `table` belong to this ring.
+    pub(super) fn fits(&self, table: &RoutingTable) -> bool {
+        match self {
+            Self::Fixed => true,
+            Self::Of(known) => table.pools.get(&known.pool).is_none_or(|newest| {
+                !newest.has_moved_since(known) || makes_same_file(ProxyKind::Nutcracker, known, newest)
+            }),
+            Self::Replaced => false,
+        }
+    }
+
+    /// Returns what a server's host name stands for. *An address moves only with its ring*: after a split, the old ring would send keys
+    /// to the half that deletes them. A restart loads both together, but a name takes effect at once. So until the restart it stays with
+    /// the demoted instance, which refuses writes; or leads nowhere, if that instance is a primary again.
+    pub(super) fn name_target(&self, current: Option<Address>, planned: Address, table: &RoutingTable) -> Address {
+        match current.filter(|current| *current != planned && !self.fits(table)) {
+            None => planned,
+            Some(current) if table.routes.values().any(|route| route.primary == current) => {
+                Address { ip: NOWHERE, ..planned }
+            }
+            Some(current) => current,
+        }
+    }
 }
 
 /// The address of a read server without a replica. Connecting to it fails without sending anything.

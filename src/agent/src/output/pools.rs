@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::hosts::{ResolvedHosts, ServerEndpoint};
+use super::plan::RunningRing;
 use super::status::PoolStatus;
 use crate::proxy_file::{RingSpec, RingSpecServer, Template, is_same_ring};
 use crate::state::SavedFile;
@@ -46,6 +47,8 @@ pub(super) struct TrackedPools {
     /// Whether a previous agent process exited before restarting the proxy for a planned change.
     /// Its permit is no longer valid.
     pub(super) permit_expired: bool,
+    /// Pools whose process may still have another ring than `saved`.
+    replaced: BTreeSet<String>,
     /// Groups whose members must be known before a pool can start tracking.
     compared: BTreeSet<String>,
     /// Whether a pool is waiting for lookups before it can start tracking.
@@ -74,6 +77,7 @@ impl TrackedPools {
             hosts: ResolvedHosts::default(),
             file,
             permit_expired: saved.restart_pending,
+            replaced: saved.pools.keys().filter(|_| saved.restart_pending).cloned().collect(),
             saved,
             held: BTreeMap::new(),
             compared: BTreeSet::new(),
@@ -178,7 +182,7 @@ impl TrackedPools {
         let fault = |error: &dyn std::fmt::Display| TopologyBlocker::Fault(error.to_string());
         let is_same_file = match followed {
             Some(known) if !newest.is_newer(known) => return Ok(()),
-            Some(known) => self.makes_same_file(known, newest),
+            Some(known) => makes_same_file(self.kind, known, newest),
             None => {
                 self.compared.extend(newest.groups());
                 let shape = file.ring_spec(pool).map_err(|error| fault(&error))?;
@@ -201,10 +205,11 @@ impl TrackedPools {
         let is_same_file = is_same_file && (followed.is_some() || stays());
         self.check_netease(newest).map_err(TopologyBlocker::Fault)?;
         if !is_same_file {
-            if !permitted && !followed.is_some_and(|known| has_moved_since(known, newest)) {
+            if !permitted && !followed.is_some_and(|known| newest.has_moved_since(known)) {
                 return Err(TopologyBlocker::AwaitingPermit);
             }
             self.saved.restart_pending = true;
+            self.replaced.insert(pool.to_owned());
         }
         if followed.is_none() || !is_same_file {
             info!(target: "cfgserver::agent", pool, follows = newest.pool, version = newest.version, "updating the pool");
@@ -219,12 +224,15 @@ impl TrackedPools {
         Ok(())
     }
 
-    /// Whether a pool must restart with its newest topology before any of its servers may follow a new primary.
-    pub(super) fn has_outdated_ring(&self, table: &RoutingTable) -> bool {
-        self.saved.pools.values().any(|known| {
-            let newest = table.pools.get(&known.pool);
-            newest.is_some_and(|newest| has_moved_since(known, newest) && !self.makes_same_file(known, newest))
-        })
+    /// Returns the ring that the proxy's process has for a pool. A pool that cannot adopt the newest topology keeps following its
+    /// groups with the ring that it has.
+    pub(super) fn running_ring(&self, pool: &str) -> RunningRing {
+        let is_stuck = self.status.get(pool).is_some_and(|status| status.fault.is_some());
+        match self.saved.pools.get(pool) {
+            Some(_) if self.replaced.contains(pool) => RunningRing::Replaced,
+            Some(known) if !is_stuck => RunningRing::Of(known.clone().into()),
+            _ => RunningRing::Fixed,
+        }
     }
 
     /// Returns the endpoint of each server of a pool, by its name in the hash ring.
@@ -233,20 +241,6 @@ impl TrackedPools {
         servers
             .map(|server| (server.ring_name(), self.hosts.endpoint(server)))
             .collect_map()
-    }
-
-    /// Whether two topologies produce the same config, apart from primary addresses.
-    fn makes_same_file(&self, one: &TrackedTopology, other: &TrackedTopology) -> bool {
-        let groups = |document: &TrackedTopology| -> BTreeMap<_, _> {
-            let servers = document.servers.iter();
-            servers
-                .map(|server| (server.name.clone(), server.group.clone()))
-                .collect_map()
-        };
-        let reads = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.replicas.clone());
-        is_same_ring(&one.ring_spec(), &other.ring_spec())
-            && groups(one) == groups(other)
-            && (self.kind != ProxyKind::Bdrp || reads(one) == reads(other))
     }
 
     fn has_reads(&self, document: &TrackedTopology) -> bool {
@@ -347,6 +341,7 @@ impl TrackedPools {
     /// Records that the proxy now runs with the current config.
     pub(super) fn mark_running(&mut self) {
         self.permit_expired = false;
+        self.replaced.clear();
         if std::mem::take(&mut self.saved.restart_pending) {
             self.save();
         }
@@ -404,10 +399,18 @@ impl TrackedPools {
     }
 }
 
-/// Whether a primary has moved since the `known` topology. The proxy must not follow it with the old ring: after a split, it would
-/// write keys to the half that deletes them.
-fn has_moved_since(known: &TrackedTopology, newest: &TrackedTopology) -> bool {
-    newest.moved > known.version
+/// Whether two topologies produce the same config, apart from primary addresses.
+pub(super) fn makes_same_file(kind: ProxyKind, one: &TrackedTopology, other: &TrackedTopology) -> bool {
+    let groups = |document: &TrackedTopology| -> BTreeMap<_, _> {
+        let servers = document.servers.iter();
+        servers
+            .map(|server| (server.name.clone(), server.group.clone()))
+            .collect_map()
+    };
+    let reads = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.replicas.clone());
+    is_same_ring(&one.ring_spec(), &other.ring_spec())
+        && groups(one) == groups(other)
+        && (kind != ProxyKind::Bdrp || reads(one) == reads(other))
 }
 
 /// Blocks a proxy pool from tracking `document` if that would remap keys, or if that is not known

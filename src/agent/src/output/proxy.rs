@@ -5,23 +5,30 @@
 //! addresses. The file's content is computed in `plan`.
 
 mod named;
+mod observed;
+mod restart;
+mod template;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_client::pending_file;
 use cfgserver_client::pending_file::{PendingFile, Signature};
 use cfgserver_io::clock::Clock;
+use cfgserver_io::watch;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{Address, CollectMap};
 use cfgserver_state::proxies::ProxyRouting;
-use named::NamedServers;
 pub(super) use named::names_fault;
+use named::{NamedServers, follow_primaries};
+use observed::Observed;
+pub(super) use restart::RESTART_TIMEOUT;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, oneshot};
+use template::read_shaped_template;
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::command::{CommandInvocation, CommandRunner, expand};
@@ -31,7 +38,7 @@ use super::liveness::Liveness;
 use super::members::MemberHistory;
 use super::plan::{CurrentServers, OutputPlan, ReadSpread, ServerGroups, full_name, plan};
 use super::pools::TrackedPools;
-use super::read_template;
+use super::process::ProxyProcess;
 use super::requests::RequestRates;
 use super::routing::RoutingInput;
 use super::service::ServiceMonitor;
@@ -39,19 +46,13 @@ use super::status::{ApplyOutcome, OutputStatus};
 use super::supervisor::{ChildSpec, Supervisor};
 use crate::config::{Config, ProxyConfig, RestartMethod, digest};
 use crate::follow::{ProxyReport, ProxyState};
-use crate::output::hosts::host_names;
-use crate::output::members::{advice, pools_of_replicas};
-use crate::output::{UntrackedServer, reshaped};
+use crate::output::UntrackedServer;
 use crate::proxy_file::{ProxyKind, Template, sockets_with_mode};
 use crate::state::SavedFile;
-use crate::{NeededGroups, RoutingTable, TrackedTopology};
+use crate::{NeededGroups, RoutingTable};
 
 /// Timeout for the check command, which only reads one file.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// An edit of the template counts as complete when the file has not changed for this long.
-const EDIT_QUIET: Duration = Duration::from_millis(250);
-/// How many times to poll for the end of an edit before deferring to the next call.
-const EDIT_CHECKS_MAX: usize = 8;
 
 /// Persisted record of which config the proxy process is running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +77,9 @@ pub(super) struct ManagedProxy {
     pub(super) pools: TrackedPools,
     hosts: BackgroundResolver,
     /// Servers that switch by host name; `None` if host-name mode is off.
-    named: Option<NamedServers>,
+    named: Option<Arc<Mutex<NamedServers>>>,
+    process: ProxyProcess,
+    observed: Observed,
     /// Whether the cluster permits a restart for a planned change.
     pub(super) permitted: bool,
     template_signature: Signature,
@@ -152,6 +155,8 @@ impl ManagedProxy {
                 &commands.tasks,
             )),
         };
+        let process = ProxyProcess::new(clock);
+        let named = |names| NamedServers::new((proxy, names), &process, commands, clock, status_changed.clone());
         let mut file = Self {
             proxy: proxy.clone(),
             names: config.groups.clone(),
@@ -168,10 +173,9 @@ impl ManagedProxy {
             template,
             pools,
             hosts: BackgroundResolver::start(&commands.tasks),
-            named: proxy
-                .names
-                .as_ref()
-                .map(|names| NamedServers::new(proxy, names, commands, clock, status_changed.clone())),
+            named: proxy.names.as_ref().map(|names| Arc::new(Mutex::new(named(names)))),
+            process,
+            observed: Observed::default(),
             permitted: false,
             template_signature,
             is_fallback: template_fault.is_some(),
@@ -193,6 +197,15 @@ impl ManagedProxy {
         file.find_groups();
         file.note_running_config();
         Ok(file)
+    }
+
+    /// Starts the task that points host names at the primaries of these tables.
+    pub(super) fn follow_primaries(&self, tables: watch::Receiver<Arc<RoutingTable>>) {
+        if let Some(named) = self.named.clone() {
+            self.commands
+                .tasks
+                .spawn_until_stopped("names", follow_primaries(named, tables));
+        }
     }
 
     pub(super) fn needed(&self) -> NeededGroups {
@@ -321,14 +334,17 @@ impl ManagedProxy {
                 self.running_addresses.insert(full_name(server), address);
             }
         }
+        self.note_candidates(table);
+        let mut running = self.running_addresses.clone();
+        running.extend(self.observed.strays.clone());
         let input = RoutingInput {
             template: &self.template,
             groups: &self.groups,
             pools: &self.pools.names,
             topology_groups: &self.pools.groups(),
             hosts: &self.members.hosts,
-            running: &self.running_addresses,
-            is_blocked: outcome.is_err() || !self.status.stuck.is_empty(),
+            running: &running,
+            is_blocked: outcome.is_err() || !self.status.stuck.is_empty() || !self.observed.strays.is_empty(),
         };
         self.routing = input.routing(table);
         outcome.unwrap_or_else(|reason| ApplyOutcome::Refused { reason })
@@ -360,6 +376,8 @@ impl ManagedProxy {
             return Ok(ApplyOutcome::Unchanged);
         }
         let proxy_down_ms = self.restart().await?;
+        // The new process has the new rings, so the names that were waiting for them may move.
+        self.assign_names(&plan, table);
         self.status.restarted = Some(self.clock.wall());
         self.status.proxy_down_ms = Some(proxy_down_ms);
         if self.proxy.kind == ProxyKind::Bdrp {
@@ -383,6 +401,7 @@ impl ManagedProxy {
             }
             self.update_tracked_pools(table);
         }
+        let file = pending_file::signature(&self.proxy.output);
         let present = self.present()?;
         let plan = self.plan(present.as_ref(), table)?;
         update_untracked(&mut self.status.stuck, &plan.stuck, "server keeps its address");
@@ -406,13 +425,19 @@ impl ManagedProxy {
             }
         };
         if !up_to_date {
+            let lacks_names = present.is_some_and(|present| self.has_other_names(&present, &plan.text));
             self.install(&plan.text, &digest).await?;
+            if lacks_names || self.observed.is_changed(file) {
+                self.observed.note_foreign_file(self.clock.now());
+            }
+            self.observed.note_own_file(pending_file::signature(&self.proxy.output));
             for moved in &plan.moves {
                 let (server, from) = (moved.server.as_deref(), moved.from.as_deref());
                 info!(target: "cfgserver::agent", server, from, to = moved.to, version = moved.version, "server moved");
             }
             return Ok(plan);
         }
+        self.observed.note_own_file(file);
         match &self.running {
             // On the first start with this state directory, assume that the proxy runs with its current file.
             None => self.set_running(Some(digest), false),
@@ -543,242 +568,10 @@ impl ManagedProxy {
     }
 }
 
-/// Reads a template. Returns it both unchanged and with the cluster's servers substituted into the
-/// tracked pools.
-fn read_shaped_template(
-    proxy: &ProxyConfig,
-    path: &Path,
-    pools: &TrackedPools,
-) -> anyhow::Result<(Template, Template)> {
-    let source = read_template(proxy, path)?;
-    let shaped = reshaped(&source, pools, path)?;
-    Ok((source, shaped))
-}
-
-/// Loads the operator's template, and derives from it the pools with the cluster's servers and the
-/// group of each server.
-impl ManagedProxy {
-    /// Resolves the servers' host names, so that they can be matched to group members.
-    pub(crate) async fn resolve_hosts(&mut self) {
-        let names = host_names([&self.source].into_iter().chain(self.present().ok().flatten().as_ref()));
-        let resolved = self.hosts.set_names(names).await;
-        self.members.hosts.clone_from(&resolved);
-        self.pools.hosts = resolved;
-    }
-
-    /// Adopts newer topologies where currently possible, and decides which group each server
-    /// tracks.
-    pub(crate) fn update_tracked_pools(&mut self, table: &RoutingTable) {
-        // Ignore an unreadable file here: `write` reports it.
-        let present = match table.pools.is_empty() {
-            true => None,
-            false => self.present().ok().flatten(),
-        };
-        // A proxy that has not been started yet, or has no file yet, needs no restart permit.
-        let permitted = self.permitted || self.is_to_be_started() || !self.proxy.output.exists();
-        if self.pools.update(&self.source, present.as_ref(), table, permitted) {
-            self.pools.save();
-            match reshaped(&self.source, &self.pools, &self.proxy.template) {
-                Ok(template) => self.template = template,
-                Err(error) => self.template_fault = Some(error.to_string()),
-            }
-            self.find_groups();
-        }
-        let by_name = self.groups_without_discovery();
-        if self.found.update(&self.template, &by_name, table, &self.members.hosts) {
-            self.found.save();
-            self.find_groups();
-        }
-        self.resolve_shared_names(table);
-    }
-
-    /// Returns the topology of every pool that the proxy serves.
-    pub(crate) fn pools_of_process<'a>(&'a self, table: &'a RoutingTable) -> Result<Vec<&'a TrackedTopology>, String> {
-        self.pools.all(&self.source, table)
-    }
-
-    pub(crate) async fn template_changed(&mut self) -> bool {
-        let found_before = std::mem::take(&mut self.unreported_edit);
-        let must_restart = self.poll_service().await;
-        let must_apply = self.poll_names().await || must_restart;
-        self.read_edit().await || found_before || must_apply || self.hosts.have_changed()
-    }
-
-    /// Whether the template and the proxy's config are the same file.
-    fn is_in_place(&self) -> bool {
-        self.proxy.output == self.proxy.template
-    }
-
-    /// Reloads the template if its file has changed. Returns whether its content or its error state
-    /// changed.
-    async fn read_edit(&mut self) -> bool {
-        let mut now = pending_file::signature(&self.proxy.template);
-        if now == self.template_signature {
-            return false;
-        }
-        for check in 0.. {
-            tokio::time::sleep(EDIT_QUIET).await;
-            let before = std::mem::replace(&mut now, pending_file::signature(&self.proxy.template));
-            if before == now {
-                break;
-            }
-            if check == EDIT_CHECKS_MAX {
-                return false;
-            }
-        }
-        self.template_signature = now;
-        let file = self.proxy.template.display();
-        match read_shaped_template(&self.proxy, &self.proxy.template, &self.pools) {
-            Ok((source, template)) => {
-                let corrected = self.template_fault.take().is_some();
-                let changed = source.text() != self.source.text();
-                self.is_fallback = false;
-                if changed || corrected {
-                    info!(target: "cfgserver::agent", %file, "template edited");
-                }
-                if changed {
-                    self.source = source;
-                    self.template = template;
-                    self.find_groups();
-                }
-                changed || corrected
-            }
-            Err(error) => {
-                warn!(target: "cfgserver::agent", %error, "the edited template is unusable");
-                self.template_fault = Some(error.to_string());
-                true
-            }
-        }
-    }
-
-    /// Returns the server-to-group mapping from `[groups]`, cluster pools and server names, without
-    /// groups discovered by address.
-    fn groups_without_discovery(&self) -> ServerGroups {
-        self.groups_by(&self.given_names())
-    }
-
-    /// Returns the explicit server-to-group mappings, from the operator and from cluster pools.
-    fn given_names(&self) -> BTreeMap<String, String> {
-        let mut names = self.names.clone();
-        names.extend(self.pools.groups());
-        names
-    }
-
-    fn groups_by(&self, names: &BTreeMap<String, String>) -> ServerGroups {
-        let by_name = ServerGroups::by_name(&self.template, self.proxy.kind, names);
-        by_name
-            .without(&self.pools.names.for_reads, &self.template)
-            .with_reads(&self.pools.names, &self.template)
-    }
-
-    /// Maps the template's servers to groups. Servers with a shared name stay undecided until the
-    /// next routing table.
-    fn find_groups(&mut self) {
-        self.by_name = self.groups_by(&self.found.merged_with(&self.given_names()));
-        let topology_groups = self.pools.groups();
-        for (index, server) in self.template.servers().iter().enumerate() {
-            let name = &server.ring_name();
-            if topology_groups.contains_key(&full_name(server)) {
-                self.by_name.in_topology.insert(index);
-            }
-            if let Some(replicas) = self.pools.readable(&server.pool, name) {
-                self.by_name.readable.insert(index, replicas.clone());
-            }
-        }
-        self.groups = self.by_name.clone();
-        self.groups.undecided.clone_from(&self.by_name.shared);
-        self.status.unfollowed.clear();
-        self.update_unfollowed();
-    }
-
-    /// Warns about replica-only pools that use other instances than the rest of the config, before
-    /// they are pointed at the primaries.
-    fn warn_about_replica_pools(&mut self, table: &RoutingTable) {
-        let found = pools_of_replicas(&self.template, &self.groups, table, &self.members.hosts);
-        for (pool, _) in found.into_iter().filter(|(_, is_beside_others)| *is_beside_others) {
-            if self.pools_of_replicas.insert(pool.clone()) {
-                warn!(target: "cfgserver::agent", pool, "{}", advice(&pool));
-            }
-        }
-    }
-
-    fn update_unfollowed(&mut self) {
-        let now = &self.groups.untracked;
-        update_untracked(&mut self.status.unfollowed, now, "server tracks no group");
-    }
-}
-
 /// Updates a list of servers that keep their address, and logs the new ones.
 fn update_untracked(known: &mut Vec<UntrackedServer>, now: &[UntrackedServer], message: &str) {
     for UntrackedServer { server, reason } in now.iter().filter(|server| !known.contains(server)) {
         warn!(target: "cfgserver::agent", server, reason, "{message}");
     }
     *known = now.to_vec();
-}
-
-/// Timeout for the restart command. A service manager may wait for the old process to exit.
-pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Restarts the proxy to load a new config file.
-impl ManagedProxy {
-    /// Restarts the proxy with its current config, and returns the downtime in milliseconds.
-    async fn restart(&mut self) -> Result<u64, String> {
-        let digest = self.present().ok().flatten().map(|present| self.digest(present.text()));
-        let down_ms = match (&self.supervisor, &self.proxy.process) {
-            (Some(supervisor), _) => {
-                let restarted = supervisor.restart().await;
-                // Record the digest even after an error: the supervisor keeps trying to start the proxy with this file.
-                self.set_running(digest, false);
-                restarted
-            }
-            (None, RestartMethod::Restart(words)) => {
-                let words = words.clone();
-                self.service.prepare_restart(self.template.listen()).await;
-                let before = self.clock.now();
-                let restarted = self.run_restart(words).await;
-                if restarted.is_ok() {
-                    self.set_running(digest, false);
-                }
-                self.service.restarted(restarted.is_ok(), self.template.listen()).await;
-                restarted.map(|()| self.clock.now().since(before))
-            }
-            (None, RestartMethod::Run(_)) => Ok(0),
-        };
-        if down_ms.is_ok() {
-            self.note_restart();
-            self.pools.mark_running();
-        }
-        down_ms.map_err(|reason| format!("the new file is installed, but the restart failed: {reason}"))
-    }
-
-    /// Checks that a proxy run by a service manager is listening. Returns whether it must be
-    /// restarted.
-    async fn poll_service(&mut self) -> bool {
-        let listen = self.template.listen().filter(|_| self.supervisor.is_none());
-        let Some(listen) = listen else { return false };
-        let must_restart = self.service.poll(listen).await;
-        if must_restart {
-            self.set_running(None, true);
-        }
-        must_restart
-    }
-
-    /// Runs the restart command in its own task, so that an agent shutdown does not abort it
-    /// halfway.
-    async fn run_restart(&self, words: Vec<String>) -> Result<(), String> {
-        let (file, commands) = (self.proxy.output.clone(), self.commands.clone());
-        let (reply, done) = oneshot::channel();
-        self.commands.tasks.spawn("restart", async move {
-            let job = CommandInvocation {
-                args: &words,
-                file: Some(&file),
-                timeout: RESTART_TIMEOUT,
-                spares_group: true,
-                ..CommandInvocation::default()
-            };
-            // Sending fails only if the agent is stopping. The next agent then restarts the proxy again.
-            let _ = reply.send(commands.run(job).await.map(drop));
-        });
-        done.await.unwrap_or_else(|_| Err("the agent is stopping".to_owned()))
-    }
 }

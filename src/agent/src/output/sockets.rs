@@ -2,13 +2,14 @@
 //! connected. Opens no connections.
 //!
 //! A proxy in a container has its own socket tables, which are found if the agent may inspect other
-//! users' processes.
+//! users' processes. Reading a table costs the kernel milliseconds, so only the containers of
+//! processes that look like a proxy are searched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use cfgserver_model::Address;
 
@@ -136,7 +137,10 @@ impl SocketOwner {
         if here.is_empty() {
             return Self::in_container(listen);
         }
-        let processes = with_sockets(&here, processes());
+        let mut processes = with_sockets(&here, processes().filter(looks_like_proxy));
+        if processes.is_empty() {
+            processes = with_sockets(&here, self::processes());
+        }
         match (
             processes.is_empty(),
             here.into_iter().find(|socket| !socket.user.is_empty()),
@@ -151,7 +155,7 @@ impl SocketOwner {
     fn in_container(listen: &str) -> Option<Self> {
         let own = network_of("self")?;
         let mut others: BTreeMap<_, Vec<u32>> = BTreeMap::new();
-        for process in processes() {
+        for process in processes().filter(looks_like_proxy) {
             if let Some(space) = network_of(&process.to_string()).filter(|space| *space != own) {
                 others.entry(space).or_default().push(process);
             }
@@ -163,12 +167,24 @@ impl SocketOwner {
         found.find(|found| !found.is_empty()).map(Self::Processes)
     }
 
+    /// Returns numbers that change when the proxy restarts.
+    pub(super) fn identity(&self, listen: &str) -> Vec<u64> {
+        match self {
+            Self::Processes(processes) => processes.iter().copied().map(u64::from).collect(),
+            Self::User(_) => own_listeners("self", listen)
+                .iter()
+                .map(|socket| socket.inode)
+                .collect(),
+        }
+    }
+
     /// Whether one of the owning processes has exited.
     pub(super) fn has_exited(&self) -> bool {
         match self {
             Self::Processes(processes) => processes
                 .iter()
-                .any(|process| !Path::new(&format!("/proc/{process}")).exists()),
+                // A process that its parent has not reaped yet still has a folder, but no program.
+                .any(|process| fs::read_link(format!("/proc/{process}/exe")).is_err()),
             Self::User(_) => false,
         }
     }
@@ -212,6 +228,15 @@ fn own_listeners(process: &str, listen: &str) -> Vec<Listener> {
 fn processes() -> impl Iterator<Item = u32> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Whether a process is named like twemproxy, or was given a YAML file.
+fn looks_like_proxy(process: &u32) -> bool {
+    let line = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
+    let line = String::from_utf8_lossy(&line);
+    ["nutcracker", "twemproxy", ".yml", ".yaml"]
+        .iter()
+        .any(|word| line.contains(word))
 }
 
 /// Returns the processes that hold one of these sockets.

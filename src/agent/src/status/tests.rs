@@ -23,6 +23,7 @@ fn good() -> AgentStatus {
         config: "a.toml".to_owned(),
         config_digest: "d".to_owned(),
         reconfigured: false,
+        report_denial: None,
         cluster: Some("c".to_owned()),
         following: TrackerStatus {
             node: Some("n:1".to_owned()),

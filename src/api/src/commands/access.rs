@@ -163,6 +163,11 @@ impl Session {
         !self.access.is_local && !self.access.login.is_password_authenticated()
     }
 
+    /// Whether the client has a user, as every client has if the default user needs no password.
+    pub(super) fn is_logged_in(&self) -> bool {
+        matches!(self.access.login, AuthState::User(_))
+    }
+
     /// Whether the client has proven a password. A user without passwords accepts any.
     pub fn is_password_authenticated(&self) -> bool {
         self.access.login.is_password_authenticated()

@@ -35,7 +35,14 @@ pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Ef
             }
         }
         Err(AdmissionError::Error(refusal)) => Effect::Reply(refusal),
-        Err(AdmissionError::Forbidden(spec, forbidden)) => session.refuse(view, spec, forbidden),
+        Err(AdmissionError::Forbidden(spec, forbidden)) => {
+            let may_read = session.is_logged_in();
+            let refusal = session.refuse(view, spec, forbidden);
+            match super::proxies::note_refusal(session, view, &request.0).filter(|_| may_read) {
+                Some(noted) => Effect::then(noted, refusal),
+                None => refusal,
+            }
+        }
         Err(AdmissionError::UsersUnknown(ChangeScope::Cluster)) if view.node.leader.is_none() => {
             Effect::Reply(Reply::error(errors::NO_LEADER))
         }

@@ -110,6 +110,8 @@ pub enum LocalAction {
     /// `CFG PROXY REPORT`: record an agent's report on its proxy, and how long that proxy must not
     /// be restarted.
     Proxy(Box<ProxyReport>, DurationMs),
+    /// Records that the agent of the proxy at this address may not report.
+    RefusedProxy(String),
 }
 
 /// The requests that CLIENT PAUSE suspends.

@@ -49,6 +49,7 @@ impl Session {
         let groups = self.sent_addresses.looked_up_groups();
         let used: BTreeSet<&PoolName> = groups.flat_map(|group| state.pools_of(group)).collect();
         Some(ProxyReport {
+            refused: false,
             address: self.peer().to_owned(),
             kind: kind.to_owned(),
             state: ProxyState::Connected,

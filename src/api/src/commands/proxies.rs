@@ -1,7 +1,7 @@
 //! CFG PROXIES and CFG PROXY: which version of each pool the proxies run, and which of them may restart now.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use cfgserver_model::pools::PoolName;
@@ -83,6 +83,16 @@ pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
         }),
     };
     Ok(Effect::then(noted, asked))
+}
+
+/// Returns the action for a request that was forbidden, if it is an agent's report. The client is not trusted, so the proxy's host is
+/// that of the connection.
+pub(super) fn note_refusal(session: &Session, view: &View<'_>, args: &[Bytes]) -> Option<LocalAction> {
+    let is_proxy = |word: &Bytes| word.eq_ignore_ascii_case(b"proxy");
+    let (report, _) = parse_report(args.get(2..).filter(|_| is_proxy(&args[1]))?).ok()?;
+    let port = report.address.rsplit(':').next().and_then(|port| port.parse().ok());
+    let address = SocketAddr::new(session.peer_ip()?.to_canonical(), port.unwrap_or(0));
+    Some(LocalAction::RefusedProxy(on_network(address.to_string(), view)))
 }
 
 /// Replaces a loopback host in a proxy's address with this node's IP address. An agent connected to
@@ -170,6 +180,7 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
         chars,
         requests,
         routing,
+        refused: false,
     };
     Ok((report, rest_ms))
 }

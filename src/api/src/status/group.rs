@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cfgserver_failover::planner::Ineligible;
 use cfgserver_failover::planner::{Selection, failover_blocker};
 use cfgserver_model::{Address, DurationMs, Group, Role, Sighting, Verdict};
 use cfgserver_state::Zones;
@@ -98,6 +99,9 @@ pub struct InstanceRow {
     /// The replica has the group's data despite `unfit`, and a failover would promote it as a last resort.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub last_resort: bool,
+    /// The replica is `unfit` because it is in another region than the primary.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub remote: bool,
     /// Its last error; empty for none.
     pub last_error: String,
 }
@@ -260,6 +264,10 @@ fn instance(
             .ineligible
             .get(&address)
             .is_some_and(|why| why.has_good_data()),
+        remote: matches!(
+            selection.ineligible.get(&address),
+            Some(Ineligible::RemoteRegion { .. })
+        ),
         last_error: sighting.map_or_else(String::new, |sighting| sighting.last_error().to_owned()),
     }
 }

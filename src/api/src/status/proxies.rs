@@ -23,7 +23,7 @@ pub struct ProxyRow {
     /// The proxy software.
     pub kind: String,
     /// One of `connected` (has no agent), `runs`, `waits` (for its turn to restart), `hangs` (its
-    /// clients get no replies) or `fails`.
+    /// clients get no replies), `fails` or `refused` (its agent may not report).
     pub state: String,
     /// The node that the proxy or its agent is connected to.
     pub node: NodeId,
@@ -185,6 +185,15 @@ impl FleetStatus {
         );
         let later = finding("proxy-ahead", &outrunning, text, "ahead of the backup");
         let silent = finding("proxy-silent", &silent, silent_agents(&silent), "not reporting");
+        let refused = Vec::from_iter(
+            known
+                .iter()
+                .copied()
+                .filter(|proxy| proxy.state == proxies::REFUSED_STATE),
+        );
+        let text =
+            "the nodes refuse its agent's reports, which blocks maintenance: set user and password-file in agent.toml";
+        let refused = finding("proxy-refused", &refused, text.to_owned(), "not allowed to report");
         let away = away
             .iter()
             .filter(|proxy| proxy.is_agent_unreachable() || proxy.fails())
@@ -211,6 +220,7 @@ impl FleetStatus {
                 .chain(later)
                 .chain(behind)
                 .chain(silent)
+                .chain(refused)
                 .chain(busy),
         );
         self.proxies = Some(proxies);

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::replies::{
-    is_access_error, is_maxclients_error, parse_info, sentinel_subscribers, with_rename_hint,
+    is_access_error, is_maxclients_error, is_not_ready_error, parse_info, sentinel_subscribers, with_rename_hint,
 };
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
@@ -448,8 +448,10 @@ impl InstanceProbe {
             self.sighting.set_link(link, pending, ping_sent_at);
         }
         let new_verdict = self.sighting.has_new_verdict();
+        let read_event = self.sighting.read_event(&self.context.group, self.address);
         if let Some((sighting, change)) = self.sighting.take_unpublished() {
             turn.actions.push(ProbeAction::Publish(sighting, change));
+            turn.actions.extend(read_event.map(ProbeAction::Announce));
             if new_verdict {
                 turn.actions.push(ProbeAction::Vote);
             }
@@ -667,7 +669,7 @@ fn has_save_points(answer: &Reply) -> Option<bool> {
 fn ping_answer(answer: &Reply) -> (PingReply, &str) {
     match answer {
         Reply::Simple(text) if text == "PONG" => (PingReply::Pong, ""),
-        Reply::Error(text) if text.starts_with("LOADING") || text.starts_with("MASTERDOWN") => (PingReply::Busy, text),
+        Reply::Error(text) if is_not_ready_error(text) => (PingReply::Busy, text),
         Reply::Error(text) if is_access_error(text) => (PingReply::Locked, text),
         Reply::Error(text) => (PingReply::Unacceptable, text),
         _ => (PingReply::Unacceptable, "unexpected answer to ping"),

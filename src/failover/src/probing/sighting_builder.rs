@@ -39,6 +39,7 @@ struct SignificantFields {
     verdict: Verdict,
     locked: bool,
     refused: bool,
+    refuses_reads: bool,
     has_save_points: Option<bool>,
     awaits_dir: bool,
     link: LinkState,
@@ -231,11 +232,24 @@ impl SightingBuilder {
             verdict: self.sighting.verdict,
             locked: self.sighting.locked_out,
             refused: self.sighting.refused,
+            refuses_reads: self.sighting.refuses_reads(),
             has_save_points: self.sighting.has_save_points,
             awaits_dir: self.sighting.dir == DataDir::Pending,
             link: self.sighting.link,
             facts_at: self.sighting.last_info_at,
         }
+    }
+
+    /// Returns the event for a replica that has begun or ceased to refuse reads since the last publication.
+    pub(super) fn read_event(&self, group: &Group, address: Address) -> Option<Event> {
+        let (did, does) = (
+            self.published.unwrap_or_default().refuses_reads,
+            self.sighting.refuses_reads(),
+        );
+        (did != does && address != group.primary).then(|| {
+            let instance = instance_ref(group, address);
+            Event::local(Some(group.id), EventKind::Unreadable { instance, is_over: did })
+        })
     }
 
     /// Whether the verdict or the `locked` flag changed since the last publication.

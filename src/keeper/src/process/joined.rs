@@ -7,6 +7,7 @@
 //! | | `keys` | Scans all keys, for the initial sync and to compare both sides. |
 //! | | `account` | Collects the statistics to report. |
 //! | | `outdated` | Saves the writes that lost a conflict. |
+//! | | `stranded` | Reads the writes that only a keeper's archive has. |
 //! | while an operator checks pools | `check` | Counts the writes that joined pools would not support. |
 
 mod account;
@@ -17,6 +18,7 @@ mod notes;
 mod outdated;
 mod primary;
 mod relay;
+mod stranded;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -189,6 +191,7 @@ async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair
             pair: &pair,
             desired: wanted.clone(),
             account: &account,
+            undelivered: Mutex::default(),
         };
         let running = async {
             keeper.check_heard()?;

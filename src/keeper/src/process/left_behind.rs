@@ -123,6 +123,36 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<ArchivedHistory>> {
     Ok(all)
 }
 
+/// Returns bytes from `offset` on of a group's archived history `id`; `None` if no archive has them. Blocks.
+pub(super) fn read(
+    dir: &Path,
+    group: &GroupName,
+    (id, offset): (&str, u64),
+    now: Timestamp,
+) -> io::Result<Option<Vec<u8>>> {
+    const BYTES_AT_ONCE: usize = 1 << 20;
+    for archive in list(dir)?
+        .iter()
+        .rev()
+        .filter(|archive| archive.folder == folder_of(group))
+    {
+        let (mut log, extent) = SegmentLog::open(&archive.path, now)?;
+        let Some(extent) = extent.filter(|has| has.ids.id == id && (has.first..has.next).contains(&offset)) else {
+            continue;
+        };
+        let mut bytes = Vec::new();
+        // A damaged block ends the history.
+        while bytes.len() < BYTES_AT_ONCE
+            && offset + (bytes.len() as u64) < extent.next
+            && let Ok(more) = log.read(offset + bytes.len() as u64)
+        {
+            bytes.extend(more);
+        }
+        return Ok(Some(bytes).filter(|bytes| !bytes.is_empty()));
+    }
+    Ok(None)
+}
+
 impl ArchivedHistory {
     pub(super) fn bytes(&self) -> u64 {
         let files = fs::read_dir(&self.path).into_iter().flatten();

@@ -18,11 +18,13 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::hosted_group::HostedGroup;
-use super::{Keeper, copy, source};
+use super::{Keeper, copy, left_behind, source};
 
 /// The `REPLCONF` option with which a relay of joined pools names the group whose stream it
 /// requests.
 pub(super) const RELAY_OPTION: &str = "relay-of";
+/// `ARCHIVED GROUP ID OFFSET` returns bytes of a history that a joined group has left, or nil if the keeper has none there.
+pub(super) const ARCHIVED_COMMAND: &str = "archived";
 /// Maximum time without data from a client before its PSYNC.
 const HANDSHAKE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Poll interval while a replica that is ahead waits for the keeper to catch up.
@@ -120,6 +122,10 @@ async fn session(keeper: &Keeper, mut stream: Stream, peer: SocketAddr) -> std::
             },
             b"psync" if request.len() >= 3 => {
                 return synchronise(keeper, stream, peer, &replica, &request).await;
+            }
+            name if name == ARCHIVED_COMMAND.as_bytes() && request.len() == 4 => {
+                let read = read_archive(keeper, stream.is_encrypted(), &replica, &request).await;
+                read.unwrap_or_else(|why| Reply::error(format!("NOMASTERLINK {why}")))
             }
             b"info" => Reply::bulk(keeper.info()),
             b"quit" => return send(&mut stream, &Reply::OK).await,
@@ -285,6 +291,39 @@ async fn synchronise(
     pass_on(&kept, stream, begin).await
 }
 
+async fn admit_relay(
+    keeper: &Keeper,
+    is_encrypted: bool,
+    relay: &ReplicaHandshake,
+    group: &str,
+) -> Result<Arc<HostedGroup>, String> {
+    let kept = lock(&keeper.groups).named(group);
+    let kept = kept.filter(|kept| kept.desired.borrow().is_joined);
+    let kept = kept.ok_or_else(|| format!("it does not follow {group} as a joined group"))?;
+    if kept.desired.borrow().login.tls && !is_encrypted {
+        return Err("the group speaks TLS".to_owned());
+    }
+    keeper.check_credentials(&kept, relay).await?;
+    Ok(kept)
+}
+
+/// Answers [`ARCHIVED_COMMAND`].
+async fn read_archive(
+    keeper: &Keeper,
+    is_encrypted: bool,
+    relay: &ReplicaHandshake,
+    request: &[Bytes],
+) -> Result<Reply, String> {
+    let [group, id, offset] = [1, 2, 3].map(|at| String::from_utf8_lossy(&request[at]).into_owned());
+    let name = admit_relay(keeper, is_encrypted, relay, &group).await?.name.clone();
+    let offset = offset.parse().map_err(|_| "the offset is not a number")?;
+    let (dir, now) = (keeper.config.dir.clone(), keeper.clock.wall());
+    let read = tokio::task::spawn_blocking(move || left_behind::read(&dir, &name, (&id, offset), now)).await;
+    let bytes = read.unwrap_or_else(|error| Err(error.into()));
+    let bytes = bytes.map_err(|error| format!("it cannot read its archives: {error}"))?;
+    Ok(bytes.map_or(Reply::Null, |bytes| Reply::Bulk(bytes.into())))
+}
+
 /// Serves the stream to a relay. Unlike a replica, a relay never gets a full resync and sends no
 /// acknowledgements.
 async fn serve_relay(
@@ -294,16 +333,10 @@ async fn serve_relay(
     group: &str,
     (id, from): (&str, u64),
 ) -> std::io::Result<()> {
-    let kept = lock(&keeper.groups).named(group);
-    let Some(kept) = kept.filter(|kept| kept.desired.borrow().is_joined) else {
-        return refuse(&mut stream, &format!("it does not follow {group} as a joined group")).await;
+    let kept = match admit_relay(keeper, stream.is_encrypted(), replica, group).await {
+        Ok(kept) => kept,
+        Err(why) => return refuse(&mut stream, &why).await,
     };
-    if kept.desired.borrow().login.tls && !stream.is_encrypted() {
-        return refuse(&mut stream, "the group speaks TLS").await;
-    }
-    if let Err(why) = keeper.check_credentials(&kept, replica).await {
-        return refuse(&mut stream, &why).await;
-    }
     let offered = find_offer(&kept, id, Some(from)).await;
     let earlier = source::stream_before_history(keeper, &kept, id, from).await;
     if offered.offer != PsyncOffer::Continue && earlier.is_none() {

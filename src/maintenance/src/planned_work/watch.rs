@@ -57,7 +57,7 @@ const REFRESH_EVERY_MS: DurationMs = 300;
 const LAGS: &str = "still sends requests to an old primary";
 /// Wait reason for a proxy that would miss the next step, because its agent is unreachable.
 pub(super) const SILENT: &str =
-    "its agent is not reporting (if the proxy no longer exists: cfgserver forget-proxy ADDRESS)";
+    "its agent is not reporting, or may not (if the proxy no longer exists: cfgserver forget-proxy ADDRESS)";
 
 /// The leader's observations of instances and proxies, as planned work needs them.
 pub trait FleetObservations {

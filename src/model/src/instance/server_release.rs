@@ -118,6 +118,11 @@ impl ServerRelease {
         self.is_at_least((8, 4), (9, 0)).then_some(way)
     }
 
+    /// Whether a primary waits for its replicas in each `CLUSTER SETSLOT`.
+    pub fn replicates_setslot(&self) -> bool {
+        self.product == Product::Valkey && self.is_at_least((0, 0), (8, 0))
+    }
+
     /// Whether the instance has `CLUSTER SLOT-STATS`.
     pub fn has_slot_stats(&self) -> bool {
         self.is_at_least((8, 2), (8, 0))

@@ -341,6 +341,11 @@ impl Sighting {
         }
     }
 
+    /// Whether the last reply to PING shows that reads fail.
+    pub fn refuses_reads(&self) -> bool {
+        crate::replies::is_not_ready_error(self.last_error())
+    }
+
     /// The last error; empty when there is none.
     pub fn last_error(&self) -> &str {
         self.error.as_deref().unwrap_or_default()

@@ -65,6 +65,9 @@ pub fn read_eligibility(
     if info.loading {
         return ReadEligibility::Unusable("loading its data");
     }
+    if seen.refuses_reads() {
+        return ReadEligibility::Unusable("refuses reads");
+    }
     if info.role == Role::Primary {
         return ReadEligibility::Unusable("a master");
     }

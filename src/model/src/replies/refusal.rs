@@ -12,6 +12,11 @@ pub fn is_maxclients_error(text: &str) -> bool {
     text.starts_with(FULL)
 }
 
+/// Whether an instance is alive, but serves no data: it is loading, or has lost its primary and may not serve stale data.
+pub fn is_not_ready_error(text: &str) -> bool {
+    text.starts_with("LOADING") || text.starts_with("MASTERDOWN")
+}
+
 /// Whether a reply is an `OOM` error: the instance is above `maxmemory`. Before Redis 7.2 it then
 /// rejects every command in a transaction, but runs the same commands outside of one.
 pub fn is_oom_error(reply: &Reply) -> bool {

@@ -82,6 +82,11 @@ impl KeyTouch {
         self.part == KeyPart::Whole && self.way == AccessKind::Replaces
     }
 
+    /// Whether the part's new value does not depend on its old one, so that earlier writes to it no longer matter.
+    pub fn resets(&self) -> bool {
+        matches!(self.way, AccessKind::Replaces | AccessKind::Removes) || self.way == AccessKind::Adds && !self.counts()
+    }
+
     /// Whether the access increments a counter.
     pub fn counts(&self) -> bool {
         self.way == AccessKind::Adds && !matches!(self.part, KeyPart::Member(MemberType::Set, _))
@@ -441,6 +446,26 @@ impl WriteCommand {
         builds_on_key && is_first_arg && !OTHERS.iter().any(|name| self.is(name))
     }
 
+    /// Returns the expiry time that the command gives its key whatever it had, in Unix milliseconds; 0 is none.
+    pub fn expiry_ms(&self) -> Option<u64> {
+        let first = &self.touches[0];
+        let sets_time = first.way == AccessKind::Replaces && matches!(first.part, KeyPart::Whole | KeyPart::Time);
+        match self.sets_expiry {
+            _ if !sets_time => None,
+            true => number(if self.is("SET") {
+                self.args.last()?
+            } else {
+                &self.args[2]
+            }),
+            false => Some(0),
+        }
+    }
+
+    /// Returns a copy that does not keep the receive buffer of the arguments alive.
+    pub fn detached(&self) -> Option<Self> {
+        Self::of(self.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect())
+    }
+
     /// Whether the command removes members, and so may remove its key.
     pub fn removes_members(&self) -> bool {
         self.touches[0].way == AccessKind::Removes || self.touches[0].part == KeyPart::Scores
@@ -473,6 +498,17 @@ impl WriteCommand {
         let parts = parts.filter(|(_, touch)| is_wanted(touch)).flat_map(|(words, _)| words);
         let words = repeated.with_tail(&self.args, parts.cloned());
         Self::of(Some(words).filter(|words| words.len() > repeated.first)?)
+    }
+
+    /// Splits a variadic command into one for each member or key.
+    pub fn split_by_access(self) -> Vec<Self> {
+        let Some(repeated) = self.repeated.filter(|_| self.touches.len() > 1) else {
+            return vec![self];
+        };
+        let tails = self.args[repeated.first..].chunks(repeated.step);
+        tails
+            .filter_map(|tail| Self::of(repeated.with_tail(&self.args, tail.iter().cloned())))
+            .collect()
     }
 
     /// Splits the command into equivalent commands of at most [`ARGS_MAX`] arguments. Returns

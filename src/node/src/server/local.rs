@@ -36,6 +36,7 @@ impl ServerState {
             LocalAction::Proxy(report, rest_ms) => {
                 lock(&self.board.known_proxies).report_with_cooldown(*report, rest_ms, now)
             }
+            LocalAction::RefusedProxy(address) => lock(&self.board.known_proxies).refuse(address, now),
             LocalAction::ForgetDenials => self.registry.denial_log().clear(),
             LocalAction::ShutDown => {
                 info!(target: "cfgserver::server", client = peer, "shutdown requested");

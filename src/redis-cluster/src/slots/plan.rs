@@ -26,6 +26,8 @@ const ATOMIC_BYTES_PER_MS: u64 = 100_000;
 const KEY_BYTES_PER_MS: u64 = 40_000;
 const KEYS_PER_MS: u64 = 50;
 const SLOTS_PER_MS: u64 = 2;
+/// Assumed time of a `CLUSTER SETSLOT` that waits until the replicas have saved it. Each slot takes two on the source and two on the target.
+const REPLICATED_SETSLOT_MS: u64 = 5;
 
 /// A slot plan with its blockers and its description for operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -398,9 +400,17 @@ impl<'a> SlotPlanner<'a> {
             self.planned.refused.extend(fault);
             let is_atomic = self.is_atomic_between(giver, taker);
             atomic += u64::from(is_atomic);
+            let waits_for_replicas = |report: &&ClusterNodeReport| {
+                report.instance_info.release.replicates_setslot() && !report.instance_info.replicas.is_empty()
+            };
+            let round_trips = 2 * [giver.report, taker.report]
+                .into_iter()
+                .filter(waits_for_replicas)
+                .count() as u64;
+            let slots_ms = slots.len() as u64 / SLOTS_PER_MS + slots.len() as u64 * round_trips * REPLICATED_SETSLOT_MS;
             let unlimited_ms: u64 = match is_atomic {
                 true => bytes / ATOMIC_BYTES_PER_MS,
-                false => bytes / KEY_BYTES_PER_MS + keys / KEYS_PER_MS + slots.len() as u64 / SLOTS_PER_MS,
+                false => bytes / KEY_BYTES_PER_MS + keys / KEYS_PER_MS + slots_ms,
             };
             ms += unlimited_ms.max(self.migration().rate.map_or(0, |rate| rate.ms_for(bytes)));
             let route = SlotRoute {

@@ -116,6 +116,14 @@ impl Relay {
 
     fn take_item(&mut self, item: StreamItem, end: u64) {
         let is_new = end > self.first[1].applied;
+        if let StreamItem::Expiry(key)
+        | StreamItem::AmbiguousDeletion(key, _)
+        | StreamItem::Eviction(key)
+        | StreamItem::FieldExpiry(key, _) = &item
+            && self.flights.has(key, self.echoed)
+        {
+            self.rival_log.add_gap(key, end);
+        }
         match item {
             StreamItem::Write(write) => self.take_write(&write, None, end),
             // Without copies, the write must create a missing key even if its expiry time is unknown, or the key would
@@ -155,16 +163,8 @@ impl Relay {
     /// `expiry` is the expiry time of the key of a partial write, if it is known.
     fn take_write(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>, end: u64) {
         self.count_if_straddled(write, end);
-        for touch in &write.touches {
-            self.unwatch(&touch.key);
-            let may_return = self
-                .applied
-                .get(&touch.key, self.judged)
-                .is_some_and(|writes| writes.may_return > self.judged);
-            if may_return || self.flights.has(&touch.key, self.echoed) {
-                self.rivals.add_touch(touch, end);
-            }
-        }
+        write.keys().for_each(|key| self.unwatch(key));
+        self.add_rival(write, expiry, end);
         if end <= self.first[1].applied {
             // An earlier relay has applied this write, but may have stopped before it checked for conflicts.
             let is_judged = end <= self.first[1].conflicts_checked || defects::is_on(Mutation::RestartTrustsLastRelay);
@@ -206,12 +206,7 @@ impl Relay {
         let is_applied = |touch: &KeyTouch| {
             meeting(touch) == WriteOverlap::Independent || meeting(touch).is_conflict() && !harms(touch)
         };
-        let is_overwritten = |touch: &KeyTouch| {
-            let old = self.sent_old.get(&touch.key, self.echoed);
-            old.is_some_and(|old| old.overwrites(touch, self.echoed))
-                || self.may_have_lost_before(touch, end)
-                || self.overwritten.contains(&touch.key)
-        };
+        let is_overwritten = |touch: &KeyTouch| self.is_overwritten(touch, end);
         let (applied, overwritten) = (
             write.filter(|touch| is_applied(touch) && !is_overwritten(touch)),
             write.filter(is_overwritten),
@@ -227,6 +222,14 @@ impl Relay {
             self.overwritten.extend(replaced.map(|touch| touch.key.clone()));
             self.write_again(&overwritten, expiry, end);
         }
+    }
+
+    /// Whether an older write that was already sent lands after this access of the decider, and undoes it.
+    pub(super) fn is_overwritten(&self, touch: &KeyTouch, end: u64) -> bool {
+        let old = self.sent_old.get(&touch.key, self.echoed);
+        old.is_some_and(|old| old.overwrites(touch, self.echoed))
+            || self.may_have_lost_before(touch, end)
+            || self.overwritten.contains(&touch.key)
     }
 
     /// Whether an earlier relay may have sent an older write that lands after this overwriting

@@ -6,17 +6,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cfgserver_model::writes::{KeyTouch, WriteCommand, WriteDependency};
 
+use super::RelaySide;
 use crate::filter::KeyFilter;
+use crate::signal::KeyExpiry;
 use crate::touched::{InlineName, Removals, WriteIndex, WriteOverlap};
 
 /// Estimated memory overhead of a write, in addition to its args.
-const ENTRY_BYTES: usize = 700;
+pub(super) const ENTRY_BYTES: usize = 700;
 /// Maximum number of keys whose last removal is remembered exactly after their units have left
 /// memory. For further keys, counts of an expired window can enter the other region's current one.
 const REMOVALS_MAX: usize = 100_000;
 
 /// The origin of a write in the follower's stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteOrigin {
     Client,
     /// The relay: see [`RelaySignal::Own`](crate::RelaySignal::Own).
@@ -26,6 +28,12 @@ pub(super) enum WriteOrigin {
     },
     /// A client of the decider, which has lost the write in a failover.
     FormerDecider,
+    /// A client of `side`, of whose write only a keeper has a copy. `expiry` is that of its key, if known.
+    Stranded {
+        side: RelaySide,
+        at_ms: u64,
+        expiry: Option<KeyExpiry>,
+    },
 }
 
 /// Why a key counts as expired on the follower.
@@ -106,6 +114,7 @@ impl InFlightUnit {
     pub(super) fn seen_by(&self, origin: WriteOrigin) -> u64 {
         match origin {
             WriteOrigin::Relay { basis, .. } => basis,
+            WriteOrigin::Stranded { .. } => 0,
             _ => self.seen,
         }
     }
@@ -124,13 +133,20 @@ impl InFlightUnit {
 
 impl InFlightQueue {
     /// Appends a unit. `was_sent` means that an earlier relay already sent or dropped it.
-    pub(super) fn push(&mut self, flight: InFlightUnit, was_sent: bool) {
+    pub(super) fn push(&mut self, flight: Arc<InFlightUnit>, was_sent: bool) {
         let end = flight.end;
         for item in &flight.items {
             match item {
                 OutgoingItem::Write(write, author) => {
                     self.touched.add(write, end);
-                    let is_doubtful = was_sent || *author == WriteOrigin::FormerDecider;
+                    let is_doubtful =
+                        was_sent || matches!(author, WriteOrigin::FormerDecider | WriteOrigin::Stranded { .. });
+                    for key in write
+                        .keys()
+                        .filter(|_| matches!(author, WriteOrigin::Relay { at_ms: 1.., .. }))
+                    {
+                        self.touched.entry(key, end).restored = end;
+                    }
                     let is_returned = matches!(author, WriteOrigin::Relay { at_ms: 0, .. });
                     for key in write.keys().filter(|_| is_doubtful || is_returned) {
                         let writes = self.touched.entry(key, end);
@@ -157,7 +173,7 @@ impl InFlightQueue {
             }
         }
         self.bytes += flight.bytes();
-        self.queue.push_back(Arc::new(flight));
+        self.queue.push_back(flight);
     }
 
     pub(super) fn bytes(&self) -> usize {

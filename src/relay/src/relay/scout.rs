@@ -2,6 +2,7 @@
 //! with the decider's in-flight writes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
@@ -11,7 +12,7 @@ use cfgserver_state::keepers::ReplicationIds;
 use super::flights::{ExpiryEvidence, InFlightUnit, OutgoingItem, WriteOrigin};
 use super::sender::DELAYED_AFTER_MS;
 use super::{Relay, RelayExit, RelayOrder, RelaySide};
-use crate::mark::FillMode;
+use crate::mark::{BatchStamp, FillMode};
 use crate::signal::RelaySignal;
 use crate::start::shared_until;
 use crate::touched::{InlineName, KeyWrites, WriteOverlap};
@@ -137,13 +138,20 @@ impl Relay {
         let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
         let ClassifiedUnit {
             mut flight,
-            doubted,
+            mut doubted,
             lost_behind,
         } = self.scout.classify(unit, &self.ids[0], written_ms);
         self.scouted = flight.end;
         if self.has_flushed && self.began_at.is_none() {
             // The flush has removed these writes, and the expiry times of their keys.
             flight.items.clear();
+        }
+        let relay = self.first[1].stamp.relay;
+        let is_own = |stamp: BatchStamp| stamp.relay == relay && stamp.batch > 0;
+        let has_stranded = !self.stranded.is_empty() && mark.is_some_and(|(stamp, ..)| is_own(stamp));
+        if has_stranded {
+            flight.items.append(&mut self.stranded);
+            doubted.extend(flight.writes().flat_map(WriteCommand::keys).cloned());
         }
         let was_sent = flight.end <= self.first[0].applied;
         if let Some(behind) = lost_behind {
@@ -166,6 +174,10 @@ impl Relay {
         let linked = flight.writes().filter(|write| write.reach == WriteDependency::Linked);
         let linked = Vec::from_iter(linked.flat_map(WriteCommand::keys).cloned());
         if !flight.items.is_empty() {
+            let flight = Arc::new(flight);
+            if has_stranded {
+                self.stranded_flight = Some(flight.clone());
+            }
             self.flights.push(flight, was_sent);
         }
         // A later write of the unit may have unsettled the source of an earlier one.
@@ -177,7 +189,7 @@ impl Relay {
             self.flights.spill().iter().for_each(|key| self.unsettle(key));
         }
         match mark {
-            Some((stamp, applied, _)) if stamp.relay == self.first[1].stamp.relay && stamp.batch > 0 => {
+            Some((stamp, applied, _)) if is_own(stamp) => {
                 self.began_at.get_or_insert(self.scouted);
                 self.to_follower.confirm(stamp.batch, now_ms);
                 if self.applied.has_any(self.judged) || self.judged < self.first[1].applied {
@@ -240,25 +252,29 @@ impl Relay {
     /// Drops the parts of a write replayed by the relay for which a client has just made a newer
     /// write. Returns whether any part remains.
     fn keep_unbeaten(&mut self, item: &mut OutgoingItem) -> bool {
-        let OutgoingItem::Write(write, WriteOrigin::Relay { at_ms: at_ms @ 1.., .. }) = item else {
-            return true;
+        let (write, at_ms, side) = match item {
+            OutgoingItem::Write(write, WriteOrigin::Relay { at_ms: at_ms @ 1.., .. }) => {
+                (write, *at_ms, RelaySide::Decider)
+            }
+            OutgoingItem::Write(write, WriteOrigin::Stranded { side, at_ms, .. }) => (write, *at_ms, *side),
+            _ => return true,
         };
+        let is_unknown = |key: &[u8]| self.began_at.is_none() && self.flights.may_have_written(key);
         let is_beaten = |touch: &KeyTouch| {
-            let last = self
-                .flights
-                .touched
-                .get(&touch.key, self.echoed)
-                .map(|writes| writes.last_to(touch));
-            let last = last.filter(|last| *last > self.echoed);
-            last.is_some_and(|last| {
-                self.follower_times.latest_ms(last).unwrap_or(self.now_ms) > *at_ms + DELAYED_AFTER_MS
-            })
+            let writes = self.flights.touched.get(&touch.key, self.echoed);
+            let last = writes
+                .map(|writes| writes.last_rival_of(touch))
+                .filter(|last| *last > self.echoed);
+            let written_ms = last.map(|last| self.follower_times.latest_ms(last).unwrap_or(self.now_ms));
+            written_ms.is_some_and(|written_ms| written_ms > at_ms + DELAYED_AFTER_MS) || is_unknown(&touch.key)
         };
-        let (Some(beaten), rest) = (write.filter(is_beaten), write.filter(|touch| !is_beaten(touch))) else {
+        if !write.touches.iter().any(is_beaten) {
             return true;
-        };
+        }
+        let beaten = write.filter(is_beaten).unwrap_or_else(|| write.clone());
+        let rest = write.filter(|touch| !is_beaten(touch));
         beaten.keys().for_each(|key| self.unsettle(key));
-        self.orders.push(RelayOrder::Save(RelaySide::Decider, beaten.args));
+        self.orders.push(RelayOrder::Save(side, beaten.args));
         rest.map(|rest| *write = rest).is_some()
     }
 

@@ -1,13 +1,10 @@
 //! Sends the follower's writes to the decider. A delayed write waits until the decider's stream is
-//! caught up, and is dropped if the decider has a newer write to the same data. A transaction that
-//! loses a whole key in this way loses all its writes to that key.
+//! caught up, so that it can be compared with the newer writes there.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
+use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand};
 
 use super::flights::{InFlightUnit, OutgoingItem, WriteOrigin};
 use super::scout::UnitClassifier;
@@ -15,7 +12,6 @@ use super::{HEARTBEAT_MS, Relay, RelayOrder, RelaySide};
 use crate::batch::{BatchStep, FieldStep};
 use crate::noter::NOTE_INTERVAL_MS;
 use crate::signal::KeyExpiry;
-use crate::touched::KeyWrites;
 use crate::units::StreamUnit;
 
 /// A write older than this counts as delayed.
@@ -26,20 +22,16 @@ const CURRENT_MS: u64 = 1_000;
 /// caught up.
 const PROBE_MS: u64 = 250;
 
-/// Whether a delayed write is compared with the decider's newer ones.
-fn can_lose(write: &WriteCommand) -> bool {
-    write.reach == WriteDependency::Own && !defects::is_on(Mutation::OlderWriteWins)
-}
-
 /// The circumstances of a write on the follower.
 #[derive(Clone, Copy)]
-struct WriteContext {
+pub(super) struct WriteContext {
+    pub(super) origin: WriteOrigin,
     /// End offset of its unit.
-    end: u64,
+    pub(super) end: u64,
     /// Offset up to which the follower had the decider's stream.
-    seen: u64,
+    pub(super) seen: u64,
     /// Its latest possible time, if it is delayed.
-    held_ms: Option<u64>,
+    pub(super) held_ms: Option<u64>,
 }
 
 impl Relay {
@@ -86,9 +78,11 @@ impl Relay {
     pub fn on_backlog_unit(&mut self, unit: StreamUnit) {
         if unit.end > self.sent {
             let mut classifier = UnitClassifier::new(self.reread.back().map_or(self.sent_seen, |last| last.seen));
-            let flight = classifier.classify(unit, &self.ids[0], self.now_ms).flight;
+            let stranded = self.stranded_flight.clone().filter(|flight| flight.end == unit.end);
+            let flight =
+                stranded.unwrap_or_else(|| Arc::new(classifier.classify(unit, &self.ids[0], self.now_ms).flight));
             self.reread_bytes += flight.bytes();
-            self.reread.push_back(Arc::new(flight));
+            self.reread.push_back(flight);
         }
     }
 
@@ -141,6 +135,9 @@ impl Relay {
     }
 
     fn flush_to_decider(&mut self) {
+        for key in self.rival_log.keys_with_undone() {
+            self.repeat_undone(&key, None);
+        }
         let mark = &mut self.to_decider.mark;
         (mark.applied, mark.conflicts_checked, mark.confirmed) = (self.sent, self.echoed, self.sent_seen);
         let batch = self.to_decider.close(Vec::new(), self.now_ms);
@@ -150,6 +147,7 @@ impl Relay {
     /// Returns the latest possible write time of a delayed item, or `None` if it was not delayed.
     fn held_since_ms(&self, flight: &InFlightUnit, item: &OutgoingItem) -> Option<u64> {
         let at_ms = match item {
+            OutgoingItem::Write(_, WriteOrigin::Stranded { at_ms, .. }) => return Some(*at_ms),
             OutgoingItem::Write(_, WriteOrigin::Relay { at_ms, .. }) => *at_ms,
             _ => self.follower_times.latest_ms(flight.end).unwrap_or(flight.written_ms),
         };
@@ -158,47 +156,9 @@ impl Relay {
         (is_of_earlier_time || self.now_ms.saturating_sub(at_ms) > DELAYED_AFTER_MS).then_some(at_ms)
     }
 
-    /// Returns the keys for which a delayed transaction has lost as a whole against newer writes of
-    /// the decider. Its other writes to such a key build on the one that is dropped.
-    ///
-    /// Losing one member or the expiry time is not enough: `INCR` with `EXPIRE` in both regions
-    /// must still add up.
-    fn lost_keys<'a>(&self, flight: &'a InFlightUnit) -> BTreeSet<(WriteOrigin, &'a Bytes)> {
-        let mut keys = BTreeSet::new();
-        for item in flight.items.iter().filter(|_| flight.items.len() > 1) {
-            let (write, origin) = match item {
-                // Skip a batch that the decider has lost: it holds many transactions, which must not lose as one.
-                OutgoingItem::Write(write, origin) if *origin != WriteOrigin::FormerDecider => (write, origin),
-                _ => continue,
-            };
-            let seen = flight.seen_by(*origin);
-            let Some(at_ms) = self.held_since_ms(flight, item).filter(|_| can_lose(write)) else {
-                continue;
-            };
-            let has_lost = |touch: &&KeyTouch| {
-                self.rivals.get(&touch.key, seen).is_some_and(|rivals| {
-                    let last = if touch.part == KeyPart::Whole {
-                        rivals.value
-                    } else {
-                        rivals.replaced
-                    };
-                    touch.overwrites() && self.is_younger(last, seen, at_ms)
-                })
-            };
-            keys.extend(write.touches.iter().filter(has_lost).map(|touch| (*origin, &touch.key)));
-        }
-        keys
-    }
-
-    /// Whether the decider wrote offset `byte` after a write that the follower made at `at_ms`, when
-    /// it had the decider's stream up to `seen`.
-    fn is_younger(&self, byte: u64, seen: u64, at_ms: u64) -> bool {
-        byte > seen && self.decider_wrote_ms(byte) > at_ms
-    }
-
     /// Drops and saves the parts of a write that `is_lost` selects, or all of a write that cannot be
     /// split. Returns the rest.
-    fn without(
+    pub(super) fn without(
         &mut self,
         write: &WriteCommand,
         end: u64,
@@ -219,14 +179,13 @@ impl Relay {
     /// Whether a write increments a counter whose window has ended: it has since expired on the
     /// follower, or both sides have replaced it. The decider may be counting the next window.
     fn is_outdated_count(&self, write: &WriteCommand, context: WriteContext) -> bool {
-        let (WriteContext { end, seen, held_ms }, key) = (context, &write.touches[0].key);
+        let (WriteContext { end, seen, .. }, key) = (context, &write.touches[0].key);
         if !write.touches[0].counts() {
             return false;
         }
         let is_linked = self.flights.is_linked_from(key, end);
-        let is_replaced_there = held_ms
-            .zip(self.rivals.get(key, seen))
-            .is_some_and(|(at_ms, rivals)| self.is_younger(rivals.replaced, seen, at_ms));
+        let rivals = self.rivals.get(key, seen);
+        let is_replaced_there = rivals.is_some_and(|rivals| self.is_newer(rivals.replaced, context));
         let is_replaced_here = || {
             is_linked
                 || self
@@ -239,24 +198,25 @@ impl Relay {
     }
 
     fn send_flight(&mut self, flight: &InFlightUnit) {
-        let (lost_keys, end) = (self.lost_keys(flight), flight.end);
+        let (end, seen) = (flight.end, flight.seen);
         for item in &flight.items {
-            let (held_ms, seen) = (self.held_since_ms(flight, item), flight.seen);
+            let origin = match item {
+                OutgoingItem::Write(_, origin) => *origin,
+                _ => WriteOrigin::Client,
+            };
+            let context = WriteContext {
+                origin,
+                end,
+                seen: flight.seen_by(origin),
+                held_ms: self.held_since_ms(flight, item),
+            };
             match item {
                 OutgoingItem::Write(write, WriteOrigin::FormerDecider) if self.has_kept(flight, write) => {}
                 // Drop the outdated increment: the probe or the conflict that follows settles the key.
-                OutgoingItem::Write(write, _) if self.is_outdated_count(write, WriteContext { end, seen, held_ms }) => {
+                OutgoingItem::Write(write, _) if self.is_outdated_count(write, WriteContext { seen, ..context }) => {
                     self.forbid_replay(&write.args[1], end)
                 }
-                OutgoingItem::Write(write, origin) => {
-                    let seen = flight.seen_by(*origin);
-                    let is_lost = |_: &Self, touch: &KeyTouch| lost_keys.contains(&(*origin, &touch.key));
-                    if lost_keys.is_empty() {
-                        self.send_write(write, WriteContext { end, seen, held_ms });
-                    } else if let Some(rest) = self.without(write, end, is_lost) {
-                        self.send_write(&rest, WriteContext { end, seen, held_ms });
-                    }
-                }
+                OutgoingItem::Write(write, _) => self.send_write(write, context),
                 OutgoingItem::Expiry(key, _) if defects::is_on(Mutation::ExpiryPassedOn) => {
                     self.to_decider.push_write(&WriteCommand::deletion(key.clone()), None);
                 }
@@ -273,10 +233,7 @@ impl Relay {
                 }
                 // A deletion without a note may be an expiry, which must not remove what the decider wrote meanwhile.
                 OutgoingItem::Unnoted(key) if self.rivals.get(key, seen).is_some() => self.unsettle(key),
-                OutgoingItem::Unnoted(key) => self.send_write(
-                    &WriteCommand::deletion(key.clone()),
-                    WriteContext { end, seen, held_ms },
-                ),
+                OutgoingItem::Unnoted(key) => self.send_write(&WriteCommand::deletion(key.clone()), context),
             }
         }
         (self.sent, self.sent_seen) = (end, flight.seen);
@@ -301,46 +258,15 @@ impl Relay {
             .is_some()
     }
 
-    /// Forwards a write, except delayed parts that lose against newer decider writes.
     fn send_write(&mut self, write: &WriteCommand, context: WriteContext) {
-        let WriteContext { end, seen, held_ms } = context;
-        let Some(at_ms) = held_ms else {
-            return self.pass_to_decider(write, end);
-        };
-        let has_younger = |relay: &Self, key: &Bytes, last: &dyn Fn(&KeyWrites) -> u64| {
-            let rivals = relay.rivals.get(key, seen);
-            rivals.is_some_and(|rivals| relay.is_younger(last(rivals), seen, at_ms))
-        };
-        if write.is("RENAME") && has_younger(self, &write.args[2], &|rivals| rivals.value) {
-            self.without(write, end, |_, _| true);
-            return self.send_write(&WriteCommand::deletion(write.args[1].clone()), context);
-        }
-        if !can_lose(write) {
-            return self.pass_to_decider(write, end);
-        }
-        let is_late = |relay: &Self, touch: &KeyTouch| {
-            touch.overwrites() && has_younger(relay, &touch.key, &|rivals| rivals.last_to(touch))
-        };
-        let first = &write.touches[0];
-        let has_late_time = write.is("SET")
-            && first.part == KeyPart::Whole
-            && first.overwrites()
-            && has_younger(self, &first.key, &|rivals| rivals.time);
-        let mut rest = self.without(write, end, is_late);
-        if has_late_time && rest.is_some() {
-            let options = [&b"KEEPTTL"[..], b"XX"].map(Bytes::from_static);
-            rest = WriteCommand::of([&write.args[..3], &options].concat());
-            self.drop_write(&first.key, end);
-        }
-        if let Some(rest) = rest {
-            let replacing = rest.touches.iter().filter(|touch| touch.overwrites());
-            replacing.for_each(|touch| self.sent_old.add_touch(touch, end));
-            self.pass_to_decider(&rest, end);
+        match context.held_ms {
+            Some(_) => self.send_late_write(write, context),
+            None => self.pass_to_decider(write, context),
         }
     }
 
     /// Unsettles `key` because the decider will not receive a write as the follower applied it.
-    fn drop_write(&mut self, key: &[u8], end: u64) {
+    pub(super) fn drop_write(&mut self, key: &[u8], end: u64) {
         self.forbid_replay(key, end);
         self.unsettle(key);
     }
@@ -377,8 +303,13 @@ impl Relay {
         }
     }
 
-    fn pass_to_decider(&mut self, write: &WriteCommand, end: u64) {
-        let expiry = write.is_partial().then(|| self.inherited_expiry(write, end));
+    pub(super) fn pass_to_decider(&mut self, write: &WriteCommand, context: WriteContext) {
+        write.keys().for_each(|key| self.repeat_undone(key, Some(context)));
+        let end = context.end;
+        let expiry = match context.origin {
+            WriteOrigin::Stranded { expiry, .. } => expiry,
+            _ => write.is_partial().then(|| self.inherited_expiry(write, end)),
+        };
         // The write will not create the key on the decider, but a copy may have replayed it on the follower. After an
         // expiry the probe detects that difference; otherwise unsettle the key here.
         if expiry == Some(KeyExpiry::MISSING) && self.flights.removals(&write.args[1], end).timed_out <= end {

@@ -82,28 +82,31 @@ local function is_in_use(key)
   return 2 * own < limit
 end
 
--- The used share of `maxmemory`; 0 without a limit.
-local share
+-- The used share of `maxmemory`, which is 0 without a limit, and the eviction policy.
+local share, policy
 local function memory_share()
   if not share then
     local info = pcall('INFO', 'memory')
-    local function field(name) return tonumber(type(info) == 'string' and string.match(info, '\n' .. name .. ':(%d+)')) or 0 end
-    share = field('maxmemory') > 0 and (field('used_memory') - field('mem_not_counted_for_evict')) / field('maxmemory') or 0
+    local function field(name) return type(info) == 'string' and string.match(info, '\n' .. name .. ':([%w-]+)') or '' end
+    local function number(name) return tonumber(field(name)) or 0 end
+    share = number('maxmemory') > 0 and (number('used_memory') - number('mem_not_counted_for_evict')) / number('maxmemory') or 0
+    policy = field('maxmemory_policy')
   end
-  return share
+  return share, policy
 end
 
 -- Both regions should have the same keys: a client's DEL of a missing key is not replicated, and its partial writes would build
--- another value. So a key that is used here is sent back, and a cold one goes. Only a string, which is written as a whole, may stay
--- in one region: while it is in use there, or there is room for it.
+-- another value. So a key that is used here is sent back, and any other goes. Only a string, which is written as a whole, may stay
+-- in one region while there is room for it.
 local function evict(key, basis, may_return)
   local kind = call('TYPE', key).ok
   if kind == 'none' then return end
-  local is_used = is_in_use(key)
-  if is_used and may_return then
+  -- A policy that ignores use evicts fresh keys too. Sending those back would evict as many others.
+  local ignores_use = string.find(select(2, memory_share()), 'random') or policy == 'volatile-ttl'
+  if may_return and not ignores_use and is_in_use(key) then
     signal('k')
     if decides then signal('x' .. key) else give_back(key, basis) end
-  elseif kind ~= 'string' or not is_used and memory_share() > 0.9 then
+  elseif kind ~= 'string' or share > 0.9 then
     if not decides then signal('w' .. counted(key) .. counted(whole(math.max(call('PEXPIRETIME', key), 0)))) end
     call('UNLINK', key)
   end
@@ -191,6 +194,7 @@ local function run_partial(form, at, last)
     if call('PEXPIREAT', key, ARGV[last + 1]) == 1 and call('EXISTS', key) == 0 then signal('g' .. key) end
   elseif wanted == 0 then
     signal('x' .. key)
+    if decides then report_failure(form[2], at, last, 'no such key') end
   elseif wanted > 1 or not decides then
     signal('g' .. key)
   end

@@ -13,6 +13,11 @@ const RESEND_INTERVAL_MS: DurationMs = 5_000;
 /// Interval for saving the times of the last reports while nothing else changes.
 const SAVE_INTERVAL_MS: DurationMs = 60_000;
 
+/// How long a refused report counts. An agent repeats it every ten seconds.
+const REFUSED_MS: DurationMs = 25_000;
+/// Bounds what clients without a password can make a node list.
+const REFUSED_MAX: usize = 1_000;
+
 /// One node's view of proxies: those whose agents report to it, and Sentinel-aware ones connected
 /// to it.
 #[derive(Debug, Default)]
@@ -21,6 +26,8 @@ pub struct KnownProxies {
     reported: BTreeMap<String, (ProxyReport, Instant)>,
     /// Reports that take effect when the proxy's restart cooldown ends.
     resting: Vec<(ProxyReport, Instant)>,
+    /// When a report was last refused, by proxy address.
+    refused: BTreeMap<String, Instant>,
     /// Sentinel-aware proxies, by connection id.
     connected: BTreeMap<u64, ProxyReport>,
     /// The cluster-wide list of proxies with unreachable agents, as received from the leader, and
@@ -42,6 +49,7 @@ impl KnownProxies {
             return;
         }
         self.resting.retain(|(known, _)| known.address != report.address);
+        self.has_news |= self.refused.remove(&report.address).is_some();
         let before = self.reported.get(&report.address);
         let is_new = before.is_none_or(|(known, _)| !known.is_same(&report));
         self.has_news |= is_new;
@@ -64,6 +72,13 @@ impl KnownProxies {
         self.resting.push((report, now.plus(rest_ms.min(COOLDOWN_MS_MAX))));
     }
 
+    /// Records that the agent of the proxy at `address` may not report.
+    pub fn refuse(&mut self, address: String, now: Instant) {
+        if self.refused.len() < REFUSED_MAX || self.refused.contains_key(&address) {
+            self.has_news |= self.refused.insert(address, now).is_none();
+        }
+    }
+
     /// Registers the connection of a Sentinel-aware proxy.
     pub fn connect(&mut self, connection: u64, report: ProxyReport) {
         if self.connected.len() < PROXIES_MAX || self.connected.contains_key(&connection) {
@@ -78,11 +93,17 @@ impl KnownProxies {
 
     /// Returns the proxies that report to this node or are connected to it.
     pub fn list(&self, now: Instant) -> Vec<ObservedProxy> {
-        let connected = self.connected.values().map(|report| ObservedProxy {
-            report: report.clone(),
-            age_ms: 0,
-            by: None,
-        });
+        let refused = self.refused.keys().cloned().map(ProxyReport::of_refused);
+        let connected = self
+            .connected
+            .values()
+            .cloned()
+            .chain(refused)
+            .map(|report| ObservedProxy {
+                report,
+                age_ms: 0,
+                by: None,
+            });
         self.reported(now).chain(connected).collect()
     }
 
@@ -161,20 +182,24 @@ impl KnownProxies {
     /// Whether any agents report to this node. They may move to another node, which only the leader
     /// notices.
     pub fn has_agents(&self) -> bool {
-        !self.reported.is_empty()
+        !self.reported.is_empty() || !self.refused.is_empty()
     }
 
     /// Returns the list to send to the leader now, if it has changed or a resend is due.
     pub fn take_unsent(&mut self, now: Instant) -> Option<Vec<ObservedProxy>> {
-        let before = self.reported.len();
+        let before = self.reported.len() + self.refused.len();
         self.reported.retain(|_, (_, at)| now.since(*at) < FORGET_AFTER_MS);
-        self.has_news |= self.reported.len() < before;
+        self.refused.retain(|_, at| now.since(*at) < REFUSED_MS);
+        self.has_news |= self.reported.len() + self.refused.len() < before;
         for (report, _) in self.resting.extract_if(.., |(_, until)| now >= *until) {
             if let Some((known, _)) = self.reported.get_mut(&report.address) {
                 (*known, self.has_news, self.is_unsaved) = (report, true, true);
             }
         }
-        let is_empty = self.reported.is_empty() && self.connected.is_empty() && self.silent.0.is_empty();
+        let is_empty = self.reported.is_empty()
+            && self.refused.is_empty()
+            && self.connected.is_empty()
+            && self.silent.0.is_empty();
         let is_due = self.sent_at.is_none_or(|at| now.since(at) >= RESEND_INTERVAL_MS);
         if !self.has_news && (is_empty || !is_due) {
             return None;

@@ -83,6 +83,9 @@ pub struct ProxyRow {
     /// Whether the proxy is running but does not reply to its clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hangs: bool,
+    /// Whether the proxy's agent may not report.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
     pub node: NodeId,
     /// Time since the proxy's agent last reported.
     pub silent_ms: DurationMs,
@@ -147,7 +150,7 @@ pub struct RunningPool {
 impl ProxyRow {
     /// Returns the label for the proxy's state in listings.
     pub fn state_label(&self) -> &'static str {
-        state_word(self.state, self.hangs)
+        state_word(self.state, self.hangs, self.refused)
     }
 }
 
@@ -195,7 +198,7 @@ impl ProxyRegistry {
     /// Sentinel-aware proxies that the node no longer lists have disconnected.
     pub fn merge(&mut self, node: NodeId, seen: Vec<ObservedProxy>, state: &State, now: Instant) {
         self.proxies.retain(|_, known| {
-            !(known.is_sentinel_aware() && known.node == node) && now.since(known.heard_at) < FORGET_AFTER_MS
+            !(known.lasts_while_listed() && known.node == node) && now.since(known.heard_at) < FORGET_AFTER_MS
         });
         self.forgotten.retain(|_, at| now.since(*at) < FORGET_AFTER_MS);
         for proxy in seen {
@@ -208,7 +211,12 @@ impl ProxyRegistry {
         let (owner, heard_at) = (by.unwrap_or(node), now.minus(age_ms));
         let address = report.address.clone();
         let before = self.proxies.get(&address);
+        // Anyone can send a report that is refused, so it never replaces one that was accepted.
+        if report.refused && before.is_some_and(|known| !known.report.refused) {
+            return;
+        }
         let is_older = match before {
+            Some(known) if known.report.refused => false,
             _ if self.forgotten.get(&address).is_some_and(|at| heard_at <= *at) => true,
             None => false,
             // A node's report about its own proxy always replaces its previous one, however long it was in transit.
@@ -266,7 +274,7 @@ impl ProxyRegistry {
         let is_wanted = |known: &&RegisteredProxy| {
             let is_split = !split.is_empty() && may_use(&known.report, &split);
             let silent_ms = known.silent_ms(now);
-            silent_ms.is_some_and(|ms| is_split || ms >= HANDED_OVER_MS)
+            !known.report.refused && silent_ms.is_some_and(|ms| is_split || ms >= HANDED_OVER_MS)
         };
         let silent = self.proxies.values().filter(is_wanted);
         let row = |known: &RegisteredProxy| ObservedProxy {
@@ -302,12 +310,19 @@ impl ProxyRegistry {
         is_known
     }
 
-    /// Returns the proxies of these pools whose agents are unreachable, and for how long. They
-    /// would miss a switch.
+    /// Returns the proxies of these pools whose agents are unreachable or may not report, and for how long. They
+    /// may miss a switch.
     pub fn unreachable(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, DurationMs> {
         let proxies = self.proxies.iter().filter(|(_, known)| may_use(&known.report, pools));
-        let silent = proxies.filter_map(|(address, known)| Some((address.clone(), known.silent_ms(now)?)));
-        silent.filter(|(_, ms)| *ms >= AGENT_TIMEOUT_MS).collect_map()
+        let silent = proxies
+            .filter(|(_, known)| !known.is_gone(now))
+            .filter_map(|(address, known)| {
+                let ms = known
+                    .silent_ms(now)
+                    .filter(|ms| *ms >= AGENT_TIMEOUT_MS || known.report.refused)?;
+                Some((address.clone(), ms))
+            });
+        silent.collect_map()
     }
 
     /// Returns the running proxies that read from a replica, each with whether it can read from the primary instead.
@@ -494,10 +509,14 @@ impl RegisteredProxy {
         (!self.is_sentinel_aware()).then(|| now.since(self.heard_at))
     }
 
-    /// Whether this is a Sentinel-aware proxy whose node stopped reporting. By now it is connected
-    /// to another node, from another port.
+    /// Whether the proxy is known only while its node lists it.
+    fn lasts_while_listed(&self) -> bool {
+        self.is_sentinel_aware() || self.report.refused
+    }
+
+    /// Whether this is such a proxy, and its node stopped reporting. By now it is connected to another node.
     fn is_gone(&self, now: Instant) -> bool {
-        self.is_sentinel_aware() && now.since(self.heard_at) >= NODE_TIMEOUT_MS
+        self.lasts_while_listed() && now.since(self.heard_at) >= NODE_TIMEOUT_MS
     }
 
     fn row(&self, state: &State, now: Instant) -> ProxyRow {
@@ -524,6 +543,7 @@ impl RegisteredProxy {
             kind: self.report.kind.clone(),
             state: self.report.state,
             hangs: self.report.hangs,
+            refused: self.report.refused,
             node: self.node,
             silent_ms,
             pools: self.report.pools.iter().map(pool).collect(),

@@ -47,7 +47,13 @@ pub struct ProxyReport {
     pub requests: BTreeMap<PoolName, u64>,
     #[serde(default, skip_serializing_if = "ProxyRouting::is_empty")]
     pub routing: ProxyRouting,
+    /// The agent may not report, so only its address is known, and whether the proxy picks up a switch is not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
 }
+
+/// The state in listings of a proxy whose agent may not report.
+pub const REFUSED_STATE: &str = "refused";
 
 /// Marks a proxy that is running but does not reply to clients, both in its report and in listings.
 pub const HANGS_FLAG: &str = "hangs";
@@ -84,7 +90,25 @@ impl ProxyReport {
 
     /// Returns the label for the proxy's state in listings.
     pub fn state_label(&self) -> &'static str {
-        state_word(self.state, self.hangs)
+        state_word(self.state, self.hangs, self.refused)
+    }
+
+    /// Returns what is known of a proxy whose agent may not report.
+    pub(super) fn of_refused(address: String) -> Self {
+        Self {
+            address,
+            kind: "unknown".to_owned(),
+            state: ProxyState::Runs,
+            pools: BTreeMap::new(),
+            ejects: false,
+            hangs: false,
+            rings: BTreeMap::new(),
+            named: false,
+            chars: None,
+            requests: BTreeMap::new(),
+            routing: ProxyRouting::default(),
+            refused: true,
+        }
     }
 
     /// Whether the agent must restart the proxy for a new primary, which closes all client
@@ -135,7 +159,10 @@ named_enum! {
     pub fn word;
 }
 
-pub(super) fn state_word(state: ProxyState, hangs: bool) -> &'static str {
+pub(super) fn state_word(state: ProxyState, hangs: bool, refused: bool) -> &'static str {
+    if refused {
+        return REFUSED_STATE;
+    }
     match state {
         // A stopped proxy sends no requests, so its state takes precedence over `hangs`.
         ProxyState::Fails => state.word(),

@@ -74,6 +74,7 @@ fn fail_over(state: &mut State) -> Revision {
 
 fn report(number: usize, state: ProxyState, version: Revision) -> ProxyReport {
     ProxyReport {
+        refused: false,
         address: format!("10.1.9.{number}:22121"),
         kind: "nutcracker".to_owned(),
         state,

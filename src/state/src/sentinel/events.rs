@@ -185,6 +185,7 @@ fn level(kind: &EventKind) -> EventLevel {
         | EventKind::NodeAdded(_)
         | EventKind::NodeMoved { .. }
         | EventKind::Reboot(_)
+        | EventKind::Unreadable { .. }
         | EventKind::ConvertToReplica(_)
         | EventKind::FixReplica(_)
         | EventKind::Topology { .. }
@@ -270,6 +271,9 @@ fn render(kind: &EventKind, places: &EndpointLookup<'_>) -> (&'static str, Strin
         EventKind::FailoverEnd(instance) => about("+failover-end", instance),
         EventKind::NodeAdded(instance) => about("+sentinel", instance),
         EventKind::Reboot(instance) => about("+reboot", instance),
+        EventKind::Unreadable { instance, is_over } => {
+            about(if *is_over { "-unreadable" } else { "+unreadable" }, instance)
+        }
         EventKind::ConvertToReplica(instance) => about("+convert-to-slave", instance),
         EventKind::FixReplica(instance) => about("+fix-slave-config", instance),
     }

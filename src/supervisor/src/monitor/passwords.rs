@@ -72,12 +72,13 @@ impl PasswordRollout {
                 return Ok(());
             }
         }
+        let mut nodes = nodes.lock().await;
         let settled = nodes
-            .lock()
-            .await
             .set(&["auth-pass", &as_word(password), "other-auth-pass", ""])
             .await;
         settled.context("cannot make this instance's password the group's auth-pass")?;
+        // An empty override would show as drift from the fleet file. Without the permission, that is all that it costs.
+        _ = nodes.inherit("other-auth-pass").await;
         self.stage = Stage::Settled;
         Ok(())
     }

@@ -201,7 +201,8 @@ impl Pods {
         self.launch(pod, command, &[]);
         // Redis refuses to shut down while it writes its first append-only file.
         wait_until("Redis is in sync", FAILOVER, || {
-            let info = self.direct(pod).call(&["INFO"]).text();
+            let reply = self.direct(pod).call(&["INFO"]);
+            let info = reply.text();
             !info.contains("master_link_status:down") && info.contains("aof_rewrite_in_progress:0")
         });
     }

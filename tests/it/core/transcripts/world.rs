@@ -186,6 +186,7 @@ impl TranscriptNode {
             }
             LocalAction::Denied(denial) => self.denials.record(*denial, self.now),
             LocalAction::Proxy(report, rest_ms) => self.proxies.known.report_with_cooldown(*report, rest_ms, self.now),
+            LocalAction::RefusedProxy(address) => self.proxies.known.refuse(address, self.now),
             LocalAction::ForgetDenials => self.denials.clear(),
             LocalAction::Unpause => self.output.extend_from_slice(b"(holds nothing)"),
             LocalAction::ShutDown => self.output.extend_from_slice(b"(ends)"),

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use super::super::Keeper;
 use super::RelayStopReason;
 use super::primary::{FIRST_CURSOR, PrimaryConnection, REPLY_TIMEOUT, arg, bulks, milliseconds};
+use super::stranded::{self, Stranded};
 use super::streams::{KeeperStream, OpenStreamError};
 
 /// History counts as lost only after no keeper has had it for this long, since the one that has it
@@ -70,6 +71,8 @@ pub(super) struct StartedRelay {
     pub(super) unsettled_keys: Vec<Bytes>,
     /// Whether the follower has restarted without data, so that all its keys are new writes.
     pub(super) has_only_new_keys: bool,
+    /// The stranded writes of each side.
+    pub(super) stranded: [Option<Stranded>; 2],
 }
 
 /// The state of a side as observed when claiming it.
@@ -147,6 +150,12 @@ pub(super) async fn start_relay(
         FillMode::No if seen[follower].found.has_unsettled_keys => names(&mut primaries[follower]).await?,
         _ => Vec::new(),
     };
+    let mut stranded = [None, None];
+    for (side, range) in start.stranded.iter().enumerate() {
+        if let Some(range) = range {
+            stranded[side] = stranded::read(keeper, &pair.sides[side], range).await?;
+        }
+    }
     let mut times = [(0, Instant::default()); 2];
     for side in [decider, follower] {
         let (primary, mark) = (&mut primaries[side], &start.marks[side]);
@@ -205,6 +214,7 @@ pub(super) async fn start_relay(
         sides,
         unsettled_keys: names,
         has_only_new_keys,
+        stranded,
     })
 }
 

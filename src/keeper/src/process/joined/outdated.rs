@@ -31,24 +31,30 @@ pub(super) async fn save(keeper: &Keeper, group: &GroupName, commands: Vec<Vec<B
     }
     let (at, mut bytes) = (keeper.clock.wall(), BytesMut::new());
     commands.iter().for_each(|words| encode_request(words, &mut bytes));
-    let path = keeper
-        .config
-        .dir
-        .join(format!("{}.{}.{ENDING}", folder_of(group), at.date_and_time().0));
+    let path = path_of(keeper, group, &at.date_and_time().0);
     let file = path.display().to_string();
-    let saved = tokio::task::spawn_blocking(move || append(&path, &bytes, at)).await;
+    let fault = append_to(keeper, path, bytes).await;
     lock(account).record_outdated(SupersededWrites {
         group: group.to_string(),
         writes: commands.len() as u64,
         at,
         keeper: keeper.config.address.to_string(),
         file,
-        fault: saved
-            .map_err(io::Error::other)
-            .and_then(|saved| saved)
-            .err()
-            .map_or_else(String::new, |error| error.to_string()),
+        fault,
     });
+}
+
+/// Returns the path of a group's file. `name` begins with the date, by which files expire.
+pub(super) fn path_of(keeper: &Keeper, group: &GroupName, name: &str) -> PathBuf {
+    keeper.config.dir.join(format!("{}.{name}.{ENDING}", folder_of(group)))
+}
+
+/// Returns why the bytes could not be appended, or an empty text.
+pub(super) async fn append_to(keeper: &Keeper, path: PathBuf, bytes: BytesMut) -> String {
+    let now = keeper.clock.wall();
+    let saved = tokio::task::spawn_blocking(move || append(&path, &bytes, now)).await;
+    let saved = saved.unwrap_or_else(|error| Err(error.into()));
+    saved.err().map_or_else(String::new, |error| error.to_string())
 }
 
 fn append(path: &Path, bytes: &[u8], now: Timestamp) -> io::Result<()> {

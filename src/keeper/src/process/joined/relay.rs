@@ -15,9 +15,10 @@ use cfgserver_relay::{
     BIG_BYTES, BIG_ELEMENTS, Batch, CopyRequest, ExpiryLookup, KeyDump, KeyExpiry, MEMBER_TYPES, MemberValue, Relay,
     RelayExit, RelayLimits, RelayOrder, RelaySide, RelaySignal,
 };
-use cfgserver_state::keepers::RelayPair;
+use cfgserver_state::keepers::{RelayPair, SupersededWrites};
 use futures_util::FutureExt as _;
 use tokio::sync::Notify;
+use tracing::info;
 
 use super::super::Keeper;
 use super::RelayStopReason;
@@ -26,6 +27,7 @@ use super::begin::{ClaimedSide, Script, StartedRelay};
 use super::keys::KeyScanner;
 use super::outdated::save;
 use super::primary::arg;
+use super::stranded::{self, Stranded};
 use super::streams::{KeeperStream, OpenStreamError};
 
 /// The relay reconnects to a primary that has not replied for this long. After a partition, TCP
@@ -55,6 +57,18 @@ pub(super) struct RelaySession<'a> {
     /// The pair's current assignment.
     pub(super) desired: watch::Receiver<RelayPair>,
     pub(super) account: &'a Mutex<PairStats>,
+    /// The files of stranded writes that are being delivered.
+    pub(super) undelivered: Mutex<Vec<SupersededWrites>>,
+}
+
+/// No other relay will deliver the stranded writes, so they count as lost.
+impl Drop for RelaySession<'_> {
+    fn drop(&mut self) {
+        let undelivered = std::mem::take(&mut *lock(&self.undelivered));
+        undelivered
+            .into_iter()
+            .for_each(|saved| lock(self.account).record_outdated(saved));
+    }
 }
 
 /// The relay state machine, shared between its I/O loop and the key scanner.
@@ -289,11 +303,25 @@ impl RelaySession<'_> {
             mut sides,
             unsettled_keys: names,
             has_only_new_keys,
+            mut stranded,
         } = begun;
         let (clock, place) = (self.keeper.clock, start.decider);
         sides.swap(0, place);
         let [decider, follower] = sides.map(|claimed| SideConnection::new(claimed, clock.now()));
         let mut relay = Relay::new(start, names, RelayLimits::default(), clock.wall().0);
+        stranded.swap(0, place);
+        for (side, stranded) in [RelaySide::Decider, RelaySide::Follower].into_iter().zip(stranded) {
+            let Some(Stranded { writes, saved }) = stranded else {
+                continue;
+            };
+            match writes {
+                Some(writes) => {
+                    relay.deliver_stranded(side, writes);
+                    lock(&self.undelivered).push(saved);
+                }
+                None => lock(self.account).record_outdated(saved),
+            }
+        }
         let [from, to] = [&decider, &follower].map(|side| &side.claimed.release);
         let no_copies =
             (!to.can_load_data_of(from)).then(|| format!("{} cannot load the keys of {}", to.label(), from.label()));
@@ -346,6 +374,7 @@ impl RelayLoop<'_> {
             }
             let orders = self.advance();
             self.carry_out(orders).await;
+            self.forget_delivered().await;
             let (end, backlog_behind, mut pause_ms) = {
                 let relay = lock(&self.shared.relay);
                 (relay.exit_reason(), relay.backlog_start(), relay.idle_ms())
@@ -386,6 +415,17 @@ impl RelayLoop<'_> {
             orders.extend(relay.advance(now_ms));
         }
         orders
+    }
+
+    async fn forget_delivered(&self) {
+        if lock(&self.shared.relay).has_stranded() {
+            return;
+        }
+        let delivered = std::mem::take(&mut *lock(&self.session.undelivered));
+        for saved in delivered {
+            info!(target: "cfgserver::keeper", group = saved.group, writes = saved.writes, "delivered writes that only a keeper had");
+            stranded::remove(&saved).await;
+        }
     }
 
     async fn carry_out(&mut self, orders: Vec<RelayOrder>) {
@@ -493,6 +533,7 @@ impl RelayLoop<'_> {
             pair,
             desired: wanted,
             account,
+            ..
         } = self.session;
         keeper.check_heard()?;
         self.decider.check(now)?;

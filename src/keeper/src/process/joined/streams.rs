@@ -45,6 +45,22 @@ impl CommandSplitter {
     }
 }
 
+/// Returns each keeper of a side once for each password. A keeper accepts any AUTH, and checks it later, so a link's own fallback to
+/// the other password never triggers.
+pub(super) fn keeper_targets(side: &PairSide, tls: &Tls) -> Vec<(Address, InstanceTarget)> {
+    let other = Some(&side.login.other_auth_pass).filter(|other| !other.is_empty());
+    let mut targets = Vec::new();
+    for password in std::iter::once(&side.login.auth_pass).chain(other) {
+        for keeper in &side.keepers {
+            let mut target = InstanceTarget::new(*keeper, &side.login).with_tls(tls);
+            target.connect_info.password = password.to_string();
+            target.connect_info.renamed.clear();
+            targets.push((*keeper, target));
+        }
+    }
+    targets
+}
+
 /// One side's replication stream, read from a keeper.
 pub(super) struct KeeperStream {
     pub(super) keeper: Address,
@@ -79,19 +95,11 @@ impl KeeperStream {
         }
         // `faults` holds each keeper's first error, or `None` if the keeper replied that it lacks this offset.
         let mut faults = BTreeMap::<Address, Option<String>>::new();
-        // Try both passwords here: a keeper checks AUTH only at PSYNC, so the link's own fallback never triggers.
-        let other = Some(&side.login.other_auth_pass).filter(|other| !other.is_empty());
-        let passwords = std::iter::once(&side.login.auth_pass).chain(other);
-        let attempts = passwords.flat_map(|password| side.keepers.iter().map(move |keeper| (password, *keeper)));
-        let attempts = Vec::from_iter(attempts);
         let mut silent = BTreeSet::new();
-        for (password, keeper) in attempts {
+        for (keeper, target) in keeper_targets(side, tls) {
             if silent.contains(&keeper) {
                 continue;
             }
-            let mut target = InstanceTarget::new(keeper, &side.login).with_tls(tls);
-            target.connect_info.password = password.to_string();
-            target.connect_info.renamed.clear();
             let opening = async {
                 let mut link = Link::connect(&target, REPLY_TIMEOUT).await?;
                 link.call(

@@ -147,6 +147,8 @@ impl<'a> Primaries<'a> {
 pub(super) struct KeyCopy {
     /// The `DUMP` payload; `None` if the key is too large, or the node does not serve it.
     dump: Option<Bytes>,
+    /// The type and the elements of a collection, whose dump depends on how the process stores it.
+    elements: Option<(String, Vec<Vec<Bytes>>)>,
     text: String,
 }
 
@@ -170,7 +172,11 @@ impl KeyCopy {
             Reply::Error(why) if why.starts_with("ASK ") => return Ok(None),
             _ => {
                 let (dump, text) = (None, "a copy that it does not serve".to_owned());
-                return Ok(Some(Self { dump, text }));
+                return Ok(Some(Self {
+                    dump,
+                    elements: None,
+                    text,
+                }));
             }
         };
         let bytes = reply_as_u64(bytes);
@@ -185,12 +191,53 @@ impl KeyCopy {
         {
             dump = Some(bytes);
         }
-        Ok(Some(Self { dump, text }))
+        let elements = match dump {
+            Some(_) => read_elements(calls, place, key, kind).await?,
+            None => None,
+        };
+        let elements = elements.map(|elements| (kind.to_string(), elements));
+        text.extend(dump.is_none().then_some(", not compared"));
+        Ok(Some(Self { dump, elements, text }))
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.dump.is_some() && self.dump == other.dump
+        self.dump.is_some() && self.dump == other.dump || self.elements.is_some() && self.elements == other.elements
     }
+}
+
+/// Returns the elements of a collection in an order that depends only on its value; `None` for other types, or without the permission.
+async fn read_elements(
+    calls: SlotClient<'_>,
+    place: (Address, Database),
+    key: &Bytes,
+    kind: &str,
+) -> Result<Option<Vec<Vec<Bytes>>>, SlotJobError> {
+    let (command, options, words_each) = match kind {
+        "hash" => ("HGETALL", "", 2),
+        "set" => ("SMEMBERS", "", 1),
+        "zset" => ("ZRANGE", "0 -1 WITHSCORES", 2),
+        "list" => ("LRANGE", "0 -1", 1),
+        _ => return Ok(None),
+    };
+    let mut request = command_with_args(command, [key]);
+    request.extend(options.split_whitespace().map(Bytes::from));
+    let replies = calls
+        .ask_in(place, vec![command_with_args("ASKING", []), request])
+        .await?;
+    let Some(Reply::Array(words)) = replies.last() else {
+        return Ok(None);
+    };
+    let word = |reply: &Reply| match reply {
+        Reply::Bulk(word) => Some(word.clone()),
+        _ => None,
+    };
+    let elements = words
+        .chunks(words_each)
+        .map(|element| element.iter().map(word).collect());
+    Ok(match kind {
+        "list" => elements.collect(),
+        _ => elements.collect::<Option<BTreeSet<_>>>().map(Vec::from_iter),
+    })
 }
 
 /// Formats the first bytes of a key or value as a quoted, escaped string.

@@ -86,6 +86,7 @@ pub(super) fn read_commands() -> [Command; 2] {
 /// What nodes ask of the leader about proxies.
 pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
     let report = ProxyReport {
+        refused: false,
         address: "10.1.9.4:22121".to_owned(),
         kind: "nutcracker".to_owned(),
         state: ProxyState::Waits,

@@ -1,0 +1,151 @@
+//! Decides what a delayed write may still do on the decider, so that a key gets the value that it would have had if the write had arrived
+//! in time.
+//!
+//! | the decider's newer writes | the delayed write |
+//! |---|---|
+//! | have reset what it writes | is dropped and saved |
+//! | build on what it resets | is applied, and they are repeated on top of it |
+//! | the same, but cannot be repeated | is dropped and saved, with the writes that build on it |
+//! | anything else | is applied |
+
+use bytes::Bytes;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
+
+use super::Relay;
+use super::flights::WriteOrigin;
+use super::sender::WriteContext;
+use crate::signal::KeyExpiry;
+use crate::touched::KeyWrites;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Applied,
+    AppliedUnderNewer,
+    Dropped,
+}
+
+impl Relay {
+    /// Whether the decider wrote offset `byte` after the follower's delayed write.
+    pub(super) fn is_newer(&self, byte: u64, context: WriteContext) -> bool {
+        byte > context.seen && context.held_ms.is_some_and(|at_ms| self.decider_wrote_ms(byte) > at_ms)
+    }
+
+    fn has_newer(&self, key: &[u8], context: WriteContext, last: impl FnOnce(&KeyWrites) -> u64) -> bool {
+        let rivals = self.rivals.get(key, context.seen);
+        rivals.is_some_and(|rivals| self.is_newer(last(rivals), context))
+    }
+
+    fn fate(&self, touch: &KeyTouch, context: WriteContext) -> Fate {
+        let has_newer = |last: &dyn Fn(&KeyWrites) -> u64| self.has_newer(&touch.key, context, last);
+        let last_undone = |rivals: &KeyWrites| match touch.part {
+            KeyPart::Whole => rivals.written,
+            _ => rivals.last_to(touch),
+        };
+        if has_newer(&|rivals| rivals.last_reset_of(touch)) {
+            Fate::Dropped
+        } else if has_newer(&last_undone) && self.can_repeat_newer(touch, context) {
+            Fate::AppliedUnderNewer
+        } else if has_newer(&|rivals| rivals.last_rival_of(touch)) {
+            Fate::Dropped
+        } else {
+            Fate::Applied
+        }
+    }
+
+    fn can_repeat_newer(&self, touch: &KeyTouch, context: WriteContext) -> bool {
+        // The relay's own writes send back what the decider had; they reset nothing.
+        !matches!(context.origin, WriteOrigin::Relay { .. })
+            && !defects::is_on(Mutation::NewerWritesNotRepeated)
+            && self.rival_log.can_repeat(touch, |end| self.is_newer(end, context))
+    }
+
+    /// Forwards a delayed write, as far as newer writes of the decider leave it any effect.
+    pub(super) fn send_late_write(&mut self, write: &WriteCommand, context: WriteContext) {
+        let end = context.end;
+        if write.is("RENAME") && self.has_newer(&write.args[2], context, |rivals| rivals.value) {
+            self.without(write, end, |_, _| true);
+            return self.send_late_write(&WriteCommand::deletion(write.args[1].clone()), context);
+        }
+        if write.reach != WriteDependency::Own || defects::is_on(Mutation::OlderWriteWins) {
+            return self.pass_to_decider(write, context);
+        }
+        let first = &write.touches[0];
+        let has_late_time = write.is("SET")
+            && first.part == KeyPart::Whole
+            && first.overwrites()
+            && self.fate(first, context) == Fate::Applied
+            && self.has_newer(&first.key, context, |rivals| rivals.time);
+        let is_dropped = |relay: &Self, touch: &KeyTouch| relay.fate(touch, context) == Fate::Dropped;
+        let mut rest = self.without(write, end, is_dropped);
+        for touch in &write.touches {
+            let is_returned = matches!(context.origin, WriteOrigin::Relay { at_ms: 0, .. });
+            if touch.replaces_key() && !is_returned && is_dropped(self, touch) {
+                // The following writes build on the dropped one, so the winner beats them as if it had replaced the key.
+                let rivals = self.rivals.entry(&touch.key, 0);
+                rivals.replaced = rivals.value;
+            }
+        }
+        if has_late_time {
+            let options = [&b"KEEPTTL"[..], b"XX"].map(Bytes::from_static);
+            rest = WriteCommand::of([&write.args[..3], &options].concat());
+            self.drop_write(&first.key, end);
+        }
+        let Some(rest) = rest else { return };
+        let is_under = |touch: &&KeyTouch| self.fate(touch, context) == Fate::AppliedUnderNewer;
+        let undone = |touch| {
+            (
+                touch,
+                self.rival_log.undone_by(touch, |end| self.is_newer(end, context)),
+            )
+        };
+        let undone = Vec::from_iter(rest.touches.iter().filter(is_under).map(undone));
+        let replacing = rest.touches.iter().filter(|touch| touch.overwrites());
+        replacing.for_each(|touch| self.sent_old.add_touch(touch, end));
+        self.pass_to_decider(&rest, context);
+        for (touch, places) in undone {
+            self.drop_write(&touch.key, end);
+            self.rival_log.mark_undone(&touch.key, places);
+        }
+    }
+
+    /// Repeats the undone writes to `key` that come before the follower's write of `context`; without one, all of them.
+    pub(super) fn repeat_undone(&mut self, key: &[u8], context: Option<WriteContext>) {
+        let is_due = |relay: &Self, end| context.is_none_or(|context| !relay.is_newer(end, context));
+        while self.rival_log.first_undone(key).is_none_or(|end| is_due(self, end))
+            && let Some((write, expiry)) = self.rival_log.take_undone(key)
+        {
+            self.to_decider.push_write(&write, expiry);
+        }
+    }
+
+    /// Records a write of the decider that may be newer than in-flight writes. `expiry` is as for [`Relay::take_write`].
+    pub(super) fn add_rival(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>, end: u64) {
+        let mut previous = None;
+        for touch in &write.touches {
+            let key = &touch.key;
+            let applied = self.applied.get(key, self.judged);
+            if !applied.is_some_and(|writes| writes.may_return > self.judged) && !self.flights.has(key, self.echoed) {
+                continue;
+            }
+            self.rivals.add_touch(touch, end);
+            if previous.replace(key) == Some(key) {
+                continue;
+            }
+            let (flying, is_spilled) = (
+                self.flights.touched.get(key, self.echoed),
+                self.flights.may_have_written(key),
+            );
+            let is_needed = is_spilled || flying.is_some_and(|writes| writes.overwritten > self.echoed);
+            // A write that the follower restores would be applied twice. An earlier relay may have had it restored.
+            let is_restored = match end <= self.first[1].applied {
+                true => is_spilled || flying.is_some_and(|writes| writes.restored > 0),
+                false => write.touches.iter().any(|touch| self.is_overwritten(touch, end)),
+            };
+            match is_needed && !is_restored {
+                true => self.rival_log.add(write, key, expiry, end),
+                false => self.rival_log.add_gap(key, end),
+            }
+        }
+    }
+}
