@@ -2,7 +2,7 @@
 
 use crate::record::Story;
 use crate::runner::Simulator;
-use crate::{confirmed_writes, full, groups, joined, workloads};
+use crate::{confirmed_writes, full, groups, workloads};
 
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
@@ -143,13 +143,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "whoever has most of the history is the primary",
         cause: "The primary restarts empty twice within two seconds, while the leader changes. It stays, although the replica, which is cut \
             off from it, has 582 bytes of an earlier process. The loss is reported",
-    },
-    ExpectedFailure {
-        simulator: &joined::SIMULATOR,
-        seed: 627_875_874_000_042_997,
-        invariant: "the sides differ",
-        cause: "A ZADD on the follower races with writes of another type to the same key. The decider's replay leaves no key, and the \
-            follower's copy is settled with its own replay",
     },
 ];
 

@@ -173,6 +173,8 @@ pub struct Relay {
     sent_old: WriteIndex,
     /// Writes that an earlier relay has sent or dropped.
     sent_before: WriteIndex,
+    /// Follower offset up to which those precede the part of the decider's stream that is being handled.
+    landed_before: u64,
 
     /// Offset after which reading of the decider's stream started.
     read_behind: u64,
@@ -247,6 +249,7 @@ impl Relay {
             return_credits: expiries::RETURN_CREDITS_MAX,
             sent_old: WriteIndex::default(),
             sent_before: WriteIndex::default(),
+            landed_before: 0,
             read_behind: start.read_after[start.decider],
             waiting: VecDeque::new(),
             handled: start.read_after[start.decider],

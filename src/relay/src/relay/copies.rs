@@ -280,7 +280,11 @@ impl Relay {
         let lacks_key =
             *value == KeyDump::Absent && flying.is_some_and(|writes| is_built_on(writes) || may_expire(writes));
         // Replaying a removal would change the expiry times that the follower's unsent writes must inherit.
-        let is_recreated = has_time && self.flights.removals(key, self.echoed).any > self.echoed;
+        let removals = self.flights.removals(key, self.echoed);
+        // Writes from before an expiry create no key on the decider, but their replay would.
+        let has_timed_out =
+            removals.timed_out > self.echoed && flying.is_some_and(|writes| writes.written > self.echoed);
+        let is_recreated = has_time && removals.any > self.echoed || has_timed_out;
         !is_unclear && !is_recreated && !lacks_key && !may_return && !self.flights.is_spilled()
     }
 

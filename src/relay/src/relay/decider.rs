@@ -55,6 +55,9 @@ impl Relay {
             self.end = Some(RelayExit::Replaced);
         }
         let (end, is_new) = (unit.end, unit.end > self.first[1].applied);
+        if let Some(mark) = unit.mark().filter(|mark| mark.is_decider && !is_own) {
+            self.landed_before = shared_until(&self.ids[1], &mark.id, mark.applied).unwrap_or(0);
+        }
         // The follower has lost these writes, but may have received them back while it was the decider.
         let is_lost = |mark: &RelayMark| shared_until(&self.ids[1], &mark.id, mark.applied) < Some(mark.applied);
         if self.straddled.is_some()
@@ -235,8 +238,9 @@ impl Relay {
     /// Whether an earlier relay may have sent an older write that lands after this overwriting
     /// write of the decider.
     fn may_have_lost_before(&self, touch: &KeyTouch, end: u64) -> bool {
-        let sent = self.sent_before.get(&touch.key, self.echoed);
-        let sent = sent.filter(|writes| writes.overwrites(touch, self.echoed));
+        let since = self.echoed.max(self.landed_before);
+        let sent = self.sent_before.get(&touch.key, since);
+        let sent = sent.filter(|writes| writes.overwrites(touch, since));
         let sent_ms = sent.and_then(|writes| self.follower_times.latest_ms(writes.last_to(touch)));
         let is_younger = sent_ms.is_some_and(|sent_ms| sent_ms + DELAYED_AFTER_MS < self.decider_wrote_ms(end));
         is_younger && touch.overwrites()

@@ -80,7 +80,8 @@ impl Relay {
         let mut rest = self.without(write, end, is_dropped);
         for touch in &write.touches {
             let is_returned = matches!(context.origin, WriteOrigin::Relay { at_ms: 0, .. });
-            if touch.replaces_key() && !is_returned && is_dropped(self, touch) {
+            let is_replaced = self.has_newer(&touch.key, context, |rivals| rivals.replaced);
+            if touch.replaces_key() && !is_returned && !is_replaced && is_dropped(self, touch) {
                 // The following writes build on the dropped one, so the winner beats them as if it had replaced the key.
                 let rivals = self.rivals.entry(&touch.key, 0);
                 rivals.replaced = rivals.value;
@@ -125,7 +126,7 @@ impl Relay {
         for touch in &write.touches {
             let key = &touch.key;
             let applied = self.applied.get(key, self.judged);
-            if !applied.is_some_and(|writes| writes.may_return > self.judged) && !self.flights.has(key, self.echoed) {
+            if applied.is_none_or(|writes| writes.may_return <= self.judged) && !self.flights.has(key, self.echoed) {
                 continue;
             }
             self.rivals.add_touch(touch, end);

@@ -165,6 +165,8 @@ impl Relay {
             .filter_map(|write| write.filter(is_replayed))
         {
             self.to_follower.push_write(&write, expiry);
+            // A client's removal may commute with the copy, but not with the addition that is replayed after it.
+            self.applied.add(&write, end);
         }
         self.unsettled
             .on_members_copied(key, Some(left).filter(|left| !left.is_empty()), end);
