@@ -2,6 +2,7 @@
 
 mod browser;
 mod figures;
+mod incidents;
 mod map;
 mod served;
 
@@ -45,7 +46,7 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     ]);
 
     primary.kill();
-    browser.wait_for_all(&["DEGRADED: ", "cannot fail over", "within "]);
+    browser.wait_for_all(&["DEGRADED: ", "cannot fail over", " failed over "]);
     assert_first_screen(&browser);
     map::commands_work(&browser);
     browser.follow(HOSTILE);
@@ -71,7 +72,7 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     browser.back();
     browser.wait_for(": clients are directed to ");
     browser.run("location.hash = ''");
-    browser.wait_for_all(&["Work in progress", "None."]);
+    browser.wait_for_all(&["Maintenance", "Nothing is in progress."]);
 
     search(&browser);
     slow_link(&browser);
@@ -79,7 +80,13 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     for node in &mut cluster.nodes[1..] {
         node.kill();
     }
-    browser.wait_for_all(&["UNKNOWN: no leader", "Showing data from"]);
+    browser.wait_for_all(&[
+        "NO LEADER",
+        "Showing data from",
+        "Start them with:",
+        "systemctl start cfgserver",
+    ]);
+    incidents::assert_banner(&browser, incidents::RED);
     cluster.nodes[0].kill();
     browser.wait_for_all(&["NO RESPONSE from the node", "Showing data from", "quiet"]);
 }

@@ -7,6 +7,7 @@
 
 mod cells;
 mod moves;
+mod suspects;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -17,6 +18,7 @@ use std::net::IpAddr;
 use cfgserver_model::{DurationMs, Instant, Revision};
 use serde::Serialize;
 
+use self::suspects::{Suspect, SuspectRow};
 use super::{SnapshotOrigin, StatusInput, fleet_size};
 
 /// Refresh interval per group, in milliseconds, when neither revision nor verdicts changed.
@@ -39,6 +41,7 @@ pub struct MapCache {
     hosts: BTreeMap<IpAddr, MapPart>,
     places: MapPart,
     moves: MapPart,
+    suspects: Vec<Suspect>,
 }
 
 /// When the map was last built, and from which revision and verdict count.
@@ -71,7 +74,7 @@ impl MapPart {
 
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct MapHeader {
+struct MapHeader<'a> {
     #[serde(flatten)]
     source: SnapshotOrigin,
     /// Id of this snapshot, to send with the next request.
@@ -80,6 +83,9 @@ struct MapHeader {
     whole: bool,
     /// The unreachable nodes.
     nodes_down: Vec<u64>,
+    /// The primaries that do not reply and are not yet considered down. Sent in every reply, because their times change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    suspects: Vec<SuspectRow<'a>>,
 }
 
 impl MapCache {
@@ -97,6 +103,7 @@ impl MapCache {
             picture: format!("{}{}", self.origin, self.version),
             whole: known.is_none(),
             nodes_down: silent.map(|peer| peer.id).collect(),
+            suspects: self.suspects.iter().map(|suspect| suspect.row(sources.now)).collect(),
         };
         let is_new = |part: &&MapPart| known.is_none_or(|known| part.version > known);
         let mut text = serde_json::to_string(&head).unwrap_or_default();
@@ -120,7 +127,9 @@ impl MapCache {
         if self.made.is_none() {
             self.origin = format!("{}-{:x}-", sources.node.id, sources.times.wall.0);
         }
-        let (next, hosts, before) = (self.version + 1, cells::hosts(sources), self.hosts.len());
+        let (hosts, suspects) = cells::hosts(sources);
+        self.suspects = suspects;
+        let (next, before) = (self.version + 1, self.hosts.len());
         self.hosts.retain(|ip, _| hosts.contains_key(ip));
         let mut has_changed = self.hosts.len() < before;
         if has_changed {

@@ -40,7 +40,7 @@ fn fleet_file(groups: &[Vec<Redis>]) -> String {
 }
 
 /// The expression for the cell of a group on a host.
-fn cell(host: &str, group: &str) -> String {
+pub(super) fn cell(host: &str, group: &str) -> String {
     format!(
         "[...document.querySelectorAll('[data-box=\"{host}\"] .cell')].find((cell) => cell.textContent === '{group}')"
     )
@@ -174,8 +174,10 @@ fn load(browser: &Browser, node: &Node) {
 pub(super) fn commands_work(browser: &Browser) {
     let lines = browser.run("return [...document.querySelectorAll('#urgent code')].map((code) => code.textContent)");
     assert_ne!(lines, json!([]));
-    for line in lines.as_array().unwrap() {
-        let script = format!("cfgserver() {{ \"$0\" \"$@\"; }}; {}", line.as_str().unwrap());
+    let lines = lines.as_array().unwrap().iter().map(|line| line.as_str().unwrap());
+    // A node that is late gets advice that would change this host or the cluster.
+    for line in lines.filter(|line| line.starts_with("cfgserver ") && !line.contains(" node replace ")) {
+        let script = format!("cfgserver() {{ \"$0\" \"$@\"; }}; {line}");
         let output = std::process::Command::new("sh")
             .args(["-c", &script, &cfgserver_test_support::program()])
             .output();

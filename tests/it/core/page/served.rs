@@ -54,6 +54,17 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
     );
     browser.wait_for("Run cfgserver agent check on its host");
 
+    let mut waiting = finding("maintenance-waiting");
+    waiting["text"] = json!("changes are waiting: it is off. Enable it with: cfgserver maintenance resume");
+    show(json!({"problems": [waiting]}), served);
+    let line = browser.run("return document.querySelector('#urgent li').textContent");
+    assert!(
+        line.as_str()
+            .unwrap()
+            .contains("it is offTo let them run: cfgserver maintenance resume --node "),
+        "{line}"
+    );
+
     let proxy = json!({
         "address": PROXY, "kind": "nutcracker", "state": "runs", "node": 1, "silent-ms": 30, "pools": [],
         "unrouted": [{"server": "s1", "address": "10.1.0.2:6379", "why": "no-replica"}], "reads": ["10.1.0.3:6379"],

@@ -33,9 +33,15 @@ const DOUBTFUL = new Set([
 // Stands for the name of the only thing that a problem is about.
 const NAME = Symbol('name');
 const why = (otherwise = ['status', '--full']) => ['Why:', ['status', NAME], otherwise];
-const CLOSE = ['Close them:', ['redis-cluster', 'close', NAME], ['status', '--full']];
+// For a remedy that is no command: the command only shows more.
+const details = (one, several = one) => [`${one}. Details:`, `${several}. Details:`];
+const START = details('Start it', 'Start them');
+const CHECK_AGENT = [details('Check its agent', 'Check their agents'), ['status', 'proxies']];
+const CLOSE = [['Close the slots:', 'Details:'], ['redis-cluster', 'close', NAME], ['status', '--full']];
+const NODES = ['node', 'list'];
 
-// For each kind: some words, the command for one thing, and the command for several.
+// For each kind: some words, or those for one thing and for several; the command for one thing; and the command for several. A
+// command is the arguments of cfgserver, or a whole line for the host in question.
 const ADVICE = {
   'no-primary': why(['status', 'one-copy']),
   'refuses-writes': why(),
@@ -43,69 +49,100 @@ const ADVICE = {
   'confirming-replicas': why(),
   unknown: why(['status', 'one-copy']),
   'region-not-ready': ['Which groups:', ['region']],
-  'region-behind': ['Which group:', ['region']],
-  'host-down': ['Start it, then:', ['status', NAME], ['status', 'hosts']],
-  'instance-down': ['Start it, then:', ['status', NAME], ['status', '--full']],
-  'node-down': ['Start it:', ['status', 'nodes']],
-  'node-not-ready': ['Check its log for the reason:', ['status', 'nodes']],
-  'leader-stuck': ['Check its disk and network, or restart it:', ['status', 'nodes']],
-  'protection-differs': ['Start it with --protected yes:', ['status', 'nodes']],
-  'disk-full': ['Free up disk space:', ['status', 'nodes']],
-  stalled: ['Give it more CPU or a faster disk:', ['status', 'nodes']],
+  'region-behind': ['Which groups:', ['region']],
+  'host-down': [START, ['status', NAME], ['status', 'hosts']],
+  'instance-down': [START, ['status', NAME], ['status', '--full']],
+  'node-down': [['Start it with:', 'Start them with:'], 'systemctl start cfgserver'],
+  'node-not-ready': [['The reason is in its log:', 'The reasons are in their logs:'], 'journalctl -u cfgserver'],
+  'leader-stuck': [details('Check its disk and network, or restart it'), NODES],
+  'protection-differs': [details('Start it with --protected yes', 'Start them with --protected yes'), NODES],
+  'disk-full': [details('Free up disk space'), NODES],
+  stalled: [details('Give it more CPU or a faster disk', 'Give them more CPU or faster disks'), NODES],
   quarantined: why(),
   'promoted-elsewhere': why(),
   'only-keys': why(),
   'missing-keys': why(),
-  'instance-certificate': ['Renew it, and reload it in Redis:', ['status', '--full']],
-  'quorum-too-high': ['Lower its quorum:', ['status', NAME], ['status', '--full']],
+  'instance-certificate': [details('Renew it, and reload it in Redis', 'Renew them, and reload them in Redis'), ['status', '--full']],
+  'quorum-too-high': [
+    ['Start more nodes, or lower its quorum:', 'Start more nodes, or lower each quorum:'],
+    ['group', 'set', NAME, 'quorum=N'],
+    ['group', 'set', 'GROUP', 'quorum=N'],
+  ],
+  'failover-off': [['Turn it on with:', 'Turn it on for each with:'], ['group', 'resume', NAME], ['group', 'resume', 'GROUP']],
   'refuses-orders': why(),
-  'only-watches': ['Stop the other nodes, or take over:', ['changes', 'resume']],
+  'only-watches': ['Stop the other nodes, or take over:', ['maintenance', 'resume']],
+  'maintenance-waiting': ['To let them run:', ['maintenance', 'resume']],
   'given-up': ['Why:', ['history', NAME], ['history']],
   'lost-writes': ['Which writes:', ['lost', NAME], ['lost']],
-  'drain-overdue': ['When it is back:', ['undrain', NAME], ['changes']],
-  'rollout-stopped': ['Fix the value and apply again:', ['changes']],
-  'proxy-fails': ['Check its agent:', ['status', 'proxies']],
-  'proxy-unrouted': ['Run cfgserver agent status on its host. Which servers:', ['status', NAME], ['status', 'proxies']],
-  'proxy-untracked': ['Run cfgserver agent check on its host. Which servers:', ['status', NAME], ['status', 'proxies']],
-  'proxy-behind': ['Check its agent:', ['status', 'proxies']],
-  'proxy-ahead': ['Apply the current fleet file:', ['status', 'proxies']],
-  'proxy-refused': ['Give its agent a user with the role agent:', ['status', 'proxies']],
-  'proxy-silent': ['Start its agent:', ['status', 'proxies']],
-  'many-requests': ['Its load:', ['status', NAME], ['status', 'pools']],
+  'drain-overdue': [['When it is back:', 'When each is back:'], ['undrain', NAME], ['undrain', 'HOST']],
+  'rollout-stopped': [details('Fix the value and apply again'), ['maintenance']],
+  'proxy-fails': CHECK_AGENT,
+  'proxy-unrouted': [
+    details('Run cfgserver agent status on its host', 'Run cfgserver agent status on their hosts'),
+    ['status', NAME],
+    ['status', 'proxies'],
+  ],
+  'proxy-untracked': [
+    details('Run cfgserver agent check on its host', 'Run cfgserver agent check on their hosts'),
+    ['status', NAME],
+    ['status', 'proxies'],
+  ],
+  'proxy-behind': CHECK_AGENT,
+  'proxy-ahead': [details('Apply the current fleet file'), ['status', 'proxies']],
+  'proxy-refused': [['Give its agent a user:', 'Give their agents a user:'], ['user', 'add', 'NAME', '--role', 'agent']],
+  'proxy-silent': [details('Start its agent', 'Start their agents'), ['status', 'proxies']],
+  'many-requests': [['Its load:', 'Their load:'], ['status', NAME], ['status', 'pools']],
   'joined-undecided': ['Inspect both sides, then choose one:', ['joined', NAME]],
   'joined-stopped': ['Why:', ['joined', NAME]],
   'joined-behind': ['Replication lag:', ['joined', NAME]],
   'joined-clock': ['Fix the clock. Conflicts so far:', ['joined', NAME]],
   'joined-unsettled': ['Which keys:', ['joined', NAME]],
   'joined-differs': ['Which keys:', ['joined', NAME]],
-  'keeper-fails': ['Run INFO keeper on it for the reason:', ['region']],
-  'keeper-disk': ['Free up disk space:', ['region']],
-  'keeper-silent': ['Start it:', ['region']],
-  certificate: ['Replace the file:', ['status', 'nodes']],
-  'many-clients': ['Find the client:', ['status', 'nodes']],
-  'slow-subscribers': ['The node log lists them:', ['status', 'nodes']],
-  'logins-denied': ['ACL LOG lists the clients:', ['status', 'nodes']],
-  'cluster-no-majority': ['Start them. If they are lost:', ['redis-cluster', 'takeover', NAME], ['status', '--full']],
+  'keeper-fails': [details('INFO keeper on the keeper shows the reason'), ['region']],
+  'keeper-disk': [details('Free up disk space'), ['region']],
+  'keeper-silent': [START, ['region']],
+  certificate: [details('Replace the file', 'Replace the files'), NODES],
+  'many-clients': [details('CLIENT LIST shows the clients'), NODES],
+  'slow-subscribers': ['The node log lists them:', 'journalctl -u cfgserver'],
+  'logins-denied': [details('ACL LOG shows the clients'), NODES],
+  'cluster-no-majority': [['Start the nodes. If they are lost:', START[1]], ['redis-cluster', 'takeover', NAME], ['status', '--full']],
   'cluster-slots-uncovered': CLOSE,
   'cluster-slots-disputed': CLOSE,
   'cluster-slots-open': CLOSE,
-  'cluster-change-given-up': ['Fix the cause, then:', ['changes', 'resume', NAME], ['changes']],
+  'cluster-change-given-up': [['Fix the cause, then:', 'Fix the causes. Details:'], ['maintenance', 'resume', NAME], ['maintenance']],
   'cluster-majority-in-one-place': ['Rebalance the primaries:', ['balance']],
+};
+
+// What to do instead, if the advice above cannot be followed.
+const OTHERWISE = {
+  'node-down': [['If its data is lost:', 'Details:'], ['node', 'replace', NAME], NODES],
 };
 
 export const isSuffered = (problem) => SUFFERED.has(problem.kind);
 export const isDoubtful = (finding) => DOUBTFUL.has(finding.kind);
 export const hasAdvice = (finding) => finding.kind in ADVICE;
 
-// `name`: that of the only thing that the problem is about, if there is one.
-export function advice(kind, name) {
-  const [words, ofOne, ofSeveral = ofOne] = ADVICE[kind] ?? why();
-  if (name === undefined || !ofOne.includes(NAME)) return { words, command: ofSeveral };
-  return { words, command: ofOne.filter((word) => word !== NAME), name };
+/**
+ * `name`: that of the only thing that the finding is about, if there is one.
+ * @returns {{ words: string, line?: string, command?: string[], names?: string[] }[]}
+ */
+export function advice({ kind, count }, name) {
+  const step = ([texts, ofOne, ofSeveral = ofOne]) => {
+    const at = Array.isArray(ofOne) ? ofOne.indexOf(NAME) : -1;
+    // The words for one thing may introduce a command that needs its name.
+    const isOne = at >= 0 ? name !== undefined : count <= 1;
+    const words = Array.isArray(texts) ? texts[isOne ? 0 : 1] : texts;
+    if (!Array.isArray(ofOne)) return { words, line: ofOne };
+    if (at < 0 || !isOne) return { words, command: ofSeveral.filter((word) => word !== NAME), names: [] };
+    return { words, command: ofOne.slice(0, at), names: [name, ...ofOne.slice(at + 1)] };
+  };
+  return [ADVICE[kind] ?? why(), OTHERWISE[kind]].filter(Boolean).map(step);
 }
 
+export const manual = (kind) => h('a', { href: `manual/trouble#${kind}`, 'aria-label': `Manual for ${kind}` }, 'Manual');
+
 // Names are those of users: in a shell they stay one word of text.
-const quoted = (word) => (/^[\w@%+:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+const quoted = (word) => (/^[\w@%+:,./-][\w@%+:,./=-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 // The one place where the page writes a command for a POSIX shell. A name that looks like an option follows `--`.
 export function shellLine(command, names = [], options = []) {
@@ -118,10 +155,11 @@ export function shellLine(command, names = [], options = []) {
 const VIEWS = ['hosts', 'pools', 'proxies', 'unused', 'one-copy', 'one-place'];
 
 // The command for the node that serves this page: the reader may be on another host.
-export function commandLine(status, command, name) {
-  if (command[0] === 'status' && VIEWS.includes(name)) return commandLine(status, ['status', '--full']);
+export function commandLine(status, command, ...given) {
+  const names = given.filter((name) => name !== undefined);
+  if (command[0] === 'status' && VIEWS.includes(names[0])) return commandLine(status, ['status', '--full']);
   const node = status.nodes.find((one) => one.id === status.node)?.address;
-  return shellLine(command, name === undefined ? [] : [name], node ? ['--node', node] : []);
+  return shellLine(command, names, node ? ['--node', node] : []);
 }
 
 // Without TLS a browser gives scripts no clipboard, but it copies the selection.
@@ -138,4 +176,12 @@ export const copyable = (line) =>
     { class: 'command' },
     h('code', null, line),
     h('button', { type: 'button', onclick: copy, 'aria-label': `Copy ${line}` }, 'Copy'),
+  );
+
+// A list of tasks. A row is [words, command, ...names].
+export const commands = (status, rows) =>
+  h(
+    'ul',
+    { class: 'commands' },
+    rows.map(([words, ...command]) => h('li', { class: 'do' }, `${words} `, copyable(commandLine(status, ...command)))),
   );

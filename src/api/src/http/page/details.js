@@ -1,12 +1,13 @@
 // One group, one host, one pool, and what a search finds.
 
-import { shellLine } from './advice.js';
+import { commands, shellLine } from './advice.js';
 import { h, link, missing, section, state, table } from './elements.js';
 import { drainProgress, hostTable, memory } from './fleet.js';
 import { history, timeline } from './history.js';
+import { map } from './node.js';
 import { proxiesOfPool } from './proxies.js';
 import { redisCluster } from './redis_clusters.js';
-import { HEALTH, count, hostOf, lag, span } from './words.js';
+import { HEALTH, address, count, hostOf, lag, span } from './words.js';
 
 // So many of the changes at one mark of the strip are read.
 export const CHANGES_MAX = 500;
@@ -33,10 +34,22 @@ const ROWS = 40;
 
 export const title = (kind, name, ...more) => h('h2', { class: 'title' }, `${kind} `, h('b', null, name), more);
 
-export const health = (row) =>
-  row.health === 'ok' && row['refuses-writes']
-    ? state('bad', 'refuses writes')
-    : state(LEVEL[row.health], HEALTH[row.health], row['down-ms'] !== null && ` for ${span(row['down-ms'])}`);
+const isSuspect = (instance) => map.suspects.some((one) => address(one.primary) === instance);
+
+export function health(row) {
+  if (row.health !== 'no-primary' && isSuspect(row.primary)) return state('warn', 'primary not replying');
+  if (row.health === 'ok' && row['refuses-writes']) return state('bad', 'refuses writes');
+  return state(LEVEL[row.health], HEALTH[row.health], row['down-ms'] !== null && ` for ${span(row['down-ms'])}`);
+}
+
+// For each daily task: its words, its command, and what follows the name of the group.
+const TASKS = [
+  ['Add a replica:', ['replica', 'add'], 'HOST:PORT'],
+  ['Remove a replica:', ['replica', 'remove'], 'HOST:PORT'],
+  ['Change a setting:', ['group', 'set'], 'KEY=VALUE'],
+  ['Pause automatic failover:', ['group', 'pause']],
+  ['Resume it:', ['group', 'resume']],
+];
 
 export function group(answers, now, name) {
   const answer = answers.get(about.group(name));
@@ -48,6 +61,7 @@ export function group(answers, now, name) {
     h('li', { key: `${row.pool} ${row.server}` }, row.server, ' of pool ', link('pool', row.pool)),
   );
   const past = answers.get(about.past(name));
+  const status = answers.get('v1/status')?.value;
   const switches = past?.value?.filter((record) => record.what.switched).reverse() ?? [];
   const changes = past?.value ? { value: past.value.filter((record) => record.what.changed) } : past;
   return [
@@ -77,6 +91,7 @@ export function group(answers, now, name) {
     ),
     section('Pools', servers.length > 0 ? h('ul', null, servers) : h('p', { class: 'dim' }, 'No pool uses it.')),
     section('Changes', history(changes, now, name)),
+    status && section('Commands', commands(status, TASKS.map(([words, command, ...more]) => [words, command, name, ...more]))),
   ];
 }
 
@@ -101,6 +116,10 @@ function instances(rows) {
     if (row['is-primary'] || row.state !== 'up') return null;
     return row.unfit ? part(state('warn', 'ineligible for promotion'), ` ${row.unfit}`) : part('eligible for promotion');
   };
+  const reachability = (row) => {
+    if (row.state === 'down') return state('bad', `down for ${span(row['down-ms'] ?? 0)}`);
+    return isSuspect(row.address) ? state('warn', 'not replying') : state(...ANSWERS[row.state]);
+  };
   const cells = ([key, row, group]) => [
     key,
     [
@@ -113,7 +132,7 @@ function instances(rows) {
       ),
     ],
     [
-      part(row.state === 'down' ? state('bad', `down for ${span(row['down-ms'] ?? 0)}`) : state(...ANSWERS[row.state])),
+      part(reachability(row)),
       behind(row) && part(behind(row)),
       fit(row),
       row['last-error'] && part(h('span', { class: 'dim' }, `last error: ${row['last-error']}`)),

@@ -1,6 +1,6 @@
 // One problem or note as a line, with links to what it is about.
 
-import { advice, commandLine, copyable, hasAdvice, isSuffered, shellLine } from './advice.js';
+import { advice, commandLine, copyable, hasAdvice, isSuffered, manual, shellLine } from './advice.js';
 import { begin, fold, h, link } from './elements.js';
 import { hostOf } from './words.js';
 
@@ -15,6 +15,7 @@ const ABOUT = {
   'failover-off': 'group',
   observed: 'group',
   'lost-writes': 'group',
+  'maintenance-waiting': 'group',
   'given-up': 'group',
   'foreign-sentinel': 'group',
   warning: 'group',
@@ -70,14 +71,17 @@ function line(key, one, about, text) {
 // The names are here: no command has to be typed for them.
 const withoutLists = (text) => text.replace(/: cfgserver status (one-copy|one-place|GROUP)$/, '');
 
+// Drops a last sentence that only introduced a command, such as `Enable it with`.
+const withoutLeadIn = (text) => text.replace(/[.;] [^.;]* (with|run)$/, '');
+
 // The text of a finding, and below it what to do. The text does not repeat the command.
 function withAdvice(status, one, about) {
-  const { words, command, name } = advice(one.kind, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
-  const same = `: ${shellLine(command, name === undefined ? [] : [name])}`;
-  const more = h('a', { href: `manual/trouble#${one.kind}`, 'aria-label': `Manual for ${one.kind}` }, 'Manual');
+  const steps = advice(one, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
+  const same = steps.map(({ line, command, names }) => `: ${line ?? shellLine(command, names)}`).find((end) => one.text.endsWith(end));
+  const step = ({ words, line, command, names }) => [`${words} `, copyable(line ?? commandLine(status, command, ...names)), ' '];
   return [
-    withoutLists(one.text.endsWith(same) ? one.text.slice(0, -same.length) : one.text),
-    h('p', { class: 'do' }, `${words} `, copyable(commandLine(status, command, name)), ' ', more),
+    withoutLists(same ? withoutLeadIn(one.text.slice(0, -same.length)) : one.text),
+    h('p', { class: 'do' }, steps.map(step), manual(one.kind)),
   ];
 }
 

@@ -1,20 +1,29 @@
 // The tables of the whole fleet.
 
+import { commandLine, commands, copyable } from './advice.js';
 import { begin, fold, h, link, missing, section, state, table, time } from './elements.js';
 import { note } from './findings.js';
 import { history } from './history.js';
 import { joined } from './joined.js';
+import { map } from './node.js';
 import { proxies } from './proxies.js';
 import { redisClusters } from './redis_clusters.js';
 import { count, hostOf, lag, percent, size, span, utc } from './words.js';
 
 const ROWS = 10;
+const TASKS = [
+  ['Add a group:', ['group', 'add', 'NAME', 'HOST:PORT']],
+  ['List the nodes:', ['node', 'list']],
+  ['Replace a node:', ['node', 'replace', 'ID']],
+  ['Add a user (admin, app, agent, run or monitoring):', ['user', 'add', 'NAME', '--role', 'ROLE']],
+];
 
 export function fleet(answers, now) {
   const status = answers.get('v1/status')?.value;
   if (!status) return [missing(answers.get('v1/status'))];
-  // Work in progress has the drains, with more about them.
-  const notes = status.notes.filter((note) => note.kind !== 'drained' || !answers.get('v1/changes')?.value);
+  // The section on maintenance has more about drains, and the top of the page about silent primaries.
+  const isElsewhere = { drained: answers.get('v1/changes')?.value, 'primary-silent': map.suspects.length > 0 };
+  const notes = status.notes.filter((note) => !isElsewhere[note.kind]);
   return [
     notes.length > 0 &&
       section(
@@ -36,16 +45,18 @@ export function fleet(answers, now) {
     proxies(status),
     section('Recent changes and failovers', history(answers.get('v1/history?count=20'), now)),
     nodes(status),
+    section('Commands', commands(status, TASKS)),
   ];
 }
 
 function work(status, answer, now) {
   const changes = answer?.value;
-  const title = 'Work in progress';
+  const title = 'Maintenance';
   if (!changes) return section(title, missing(answer));
   const { drains, balance, splits = [], groups = [], unused = [], 'redis-clusters': clusters = [] } = changes;
   const wanted = changes['planned-work'];
   const pausedUntil = wanted?.['paused-until'];
+  const resume = copyable(commandLine(status, ['maintenance', 'resume']));
   const left = changes['copies-left-ms'];
   const unusedRow = (row) =>
     h(
@@ -56,8 +67,9 @@ function work(status, answer, now) {
       time(row['since-ms'], now),
     );
   const content = [
+    wanted === 'off' && h('p', null, 'Maintenance is ', state('warn', 'disabled'), '. Enable it with: ', resume),
     (wanted === 'paused' || pausedUntil) &&
-      h('p', null, state('warn', 'paused'), pausedUntil ? ` until ${utc(pausedUntil)}` : ' until an operator resumes it'),
+      h('p', null, 'Maintenance is ', state('warn', 'paused'), pausedUntil && ` until ${utc(pausedUntil)}`, '. Resume it with: ', resume),
     left !== undefined && h('p', null, `The full resyncs will take about ${span(left)}.`),
     drains.length > 0 &&
       h(
@@ -74,7 +86,7 @@ function work(status, answer, now) {
         h('ul', null, unused.map(unusedRow)),
       ),
   ].filter(Boolean);
-  return section(title, content.length > 0 ? content : h('p', { class: 'dim' }, 'None.'));
+  return section(title, content.length > 0 ? content : h('p', { class: 'dim' }, 'Nothing is in progress.'));
 }
 
 // How far a drain is.
@@ -280,6 +292,7 @@ const hosts = (status) => status.hosts.length > 0 && section('Hosts', hostTable(
 const REPLICATION = {
   down: ['bad', 'down'],
   disconnected: ['bad', 'disconnected'],
+  waiting: ['dim', 'waiting for its primary'],
   syncing: ['warn', 'full resync'],
   unknown: ['warn', 'unknown'],
   streaming: ['good', 'streaming'],
@@ -287,12 +300,13 @@ const REPLICATION = {
 
 function replicas(status) {
   const read = new Set((status.proxies ?? []).flatMap((proxy) => proxy.reads ?? []));
+  const isWaiting = (row) => row.state === 'disconnected' && map.suspects.some((one) => one.name === row.group);
   const rows = (status.replicas ?? []).map((row) => [
     `${row.group} ${row.address}`,
     link('host', hostOf(row.address), row.address),
     link('group', row.group),
     lag(row),
-    [state(...REPLICATION[row.state]), read.has(row.address) && ', in a read pool'],
+    [state(...REPLICATION[isWaiting(row) ? 'waiting' : row.state]), read.has(row.address) && ', in a read pool'],
   ]);
   const columns = [['Replica', 'address'], ['Group'], ['Lag', 'number'], ['State']];
   return rows.length > 0 && section('Replicas by lag', table('replicas', columns, rows, ROWS, status['left-out'].replicas));

@@ -1,14 +1,15 @@
-// The band at the top. Red: clients suffer, or nothing is known. Amber: something needs attention, and no client is
-// known to suffer.
+// The band at the top. Red: clients suffer, or there is no leader. Amber: something needs attention, and no client is
+// known to suffer. Grey: the node does not reply.
 
 import { isDoubtful, isSuffered } from './advice.js';
+import { countdown, failedOver, notReplying, recentFailovers } from './incidents.js';
 import { answers, contact, map, now, waitedFor } from './node.js';
 import { clockTime, count, span } from './words.js';
 
 // After so long without a reply the page says that the node is silent.
 const SILENT = 5_000;
 
-/** @typedef {{ level: string, words: string, line: string, title?: string }} Headline */
+/** @typedef {{ level: string, words: string | Array, line: string, title?: string }} Headline `title` is needed unless `words` is text. */
 
 /** @returns {Headline} */
 export function headline() {
@@ -20,7 +21,7 @@ export function headline() {
     return {
       level: 'login',
       words: 'LOGIN REQUIRED',
-      line: 'Log in as a cfgserver user with permission to run CFG STATUS.',
+      line: 'Log in as a cfgserver user. To create one: cfgserver user add NAME --role monitoring',
     };
   if (!status) {
     if (trouble) return { level: 'silent', words: trouble[0], line: trouble[1] };
@@ -33,13 +34,20 @@ export function headline() {
   const up = status.nodes.filter((node) => !node.down).length;
   const source = `${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(map.source['time-ms'])}`;
   const unseen = status.proxies ? '' : '; the state of the proxies is unknown';
-  if (status.health === 'ok') return { level: 'ok', words: 'OK: nothing needs attention', line: source + unseen };
-  const briefs = firstBriefs(status.problems, 2);
-  const [title, line] = [`DEGRADED: ${briefs}`, `DEGRADED: ${briefs}; ${source}${unseen}`];
+  const isOk = status.health === 'ok';
+  const title = isOk ? 'OK: nothing needs attention' : `DEGRADED: ${firstBriefs(status.problems, 2)}`;
+  const line = `${isOk ? '' : `${title}; `}${source}${unseen}`;
   const suffered = status.problems.filter(isSuffered);
   if (suffered.length > 0) return { level: 'bad', words: suffering(status, suffered), line, title };
+  if (map.suspects.length > 0) {
+    const silence = notReplying(map.suspects);
+    return { level: 'warn', words: [silence, ': ', countdown(map.suspects, now())], line, title: silence };
+  }
+  const failovers = recentFailovers(answers, map, now());
+  const before = failovers.length > 0 && [failedOver(failovers, now()), '. '];
+  if (isOk) return { level: 'ok', words: [before, title], line, title };
   const isUnsure = !status.proxies || [...status.problems, ...status.notes].some(isDoubtful);
-  return { level: 'warn', words: isUnsure ? 'Clients may be affected' : 'All clients are served', line, title };
+  return { level: 'warn', words: [before, isUnsure ? 'Clients may be affected' : 'All clients are served'], line, title };
 }
 
 function firstBriefs(problems, few) {
@@ -69,5 +77,5 @@ function withoutLeader() {
   const { node, 'time-ms': at, 'contact-ms': ms } = map.source;
   const since = ms === null ? 'has never reached a leader' : `last reached the leader ${span(ms)} ago`;
   const line = `Node ${node} ${since}. Showing data from ${clockTime(at - (ms ?? 0))}. Another node may have newer data.`;
-  return { level: 'unknown', words: 'UNKNOWN: no leader', line };
+  return { level: 'leaderless', words: 'NO LEADER: failovers need a majority of the nodes', line };
 }

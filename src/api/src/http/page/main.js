@@ -1,6 +1,6 @@
 // Puts the page together: which view an address stands for, what it needs of the node, and where its parts are drawn.
 //
-//   node.js -> answers, map_model.js -> headline.js, urgent.js, map.js, panel.js, strip.js, and the tables: fleet.js, details.js
+//   node.js -> answers, map_model.js -> headline.js, urgent.js (both with incidents.js), map.js, panel.js, strip.js, and the tables: fleet.js, details.js
 
 import { about, change, find, group, host, matches, only, place, pool } from './details.js';
 import { h, measureRoom, onChange, update, wantsMoreOf } from './elements.js';
@@ -105,7 +105,7 @@ function draw() {
   const { level, words, line, title = words } = headline();
   document.body.className = `${level} view-${kind}`;
   document.title = `${title} - cfgserver`;
-  update(at('health'), [words]);
+  update(at('health'), [h('span', null, words)]);
   const source = [line, contact.needsLogin && h('button', { type: 'button', onclick: wake }, 'Log in')];
   at('main').hidden = !map.source;
   const parts = [

@@ -151,9 +151,12 @@ function drawRegion(region, { template, widths }, scene) {
   );
 }
 
-function placeBox(box, named, width, { layout, fresh, before, stop, choice, names, states: all }) {
+function placeBox(box, named, width, { map, layout, fresh, before, stop, choice, names, states: all }) {
   const cells = box.hosts.length === 1 ? box.hosts[0].cells : box.hosts.flatMap((host) => host.cells);
-  const isFresh = (cell) => cell.state === 'primary' && fresh.size > 0 && fresh.has(address(cell));
+  const stateOf = (cell) => {
+    const state = map.stateOf(cell);
+    return state === 'primary' && fresh.size > 0 && fresh.has(address(cell)) ? 'new' : state;
+  };
   const look = {
     step: layout.step,
     columns: named ? named.cells : layout.columns(box, width),
@@ -161,7 +164,7 @@ function placeBox(box, named, width, { layout, fresh, before, stop, choice, name
     hasLabel: layout.hasLabels,
     isChosen: choice.kind === 'host' && box.hosts.some(({ host }) => host === choice.name),
     isStop: box.key === stop,
-    states: cells.map((cell) => (isFresh(cell) ? 'new' : cell.state)),
+    states: cells.map(stateOf),
     inFront: named && names ? cells.map((cell) => names.has(cell.name)) : undefined,
   };
   const known = before.get(box.key);

@@ -14,7 +14,9 @@ const inner = (part) => (x, y, size) => {
 const FORMS = {
   primary: square,
   new: (x, y, size) => square(x, y, size) + inner(0.6)(x, y, size),
+  suspect: (x, y, size) => square(x, y, size) + inner(0.35)(x, y, size) + inner(0.7)(x, y, size),
   replica: inner(0.4),
+  waiting: inner(0.4),
   bridge: (x, y, size) => `M${x + size / 2} ${y}l${size / 2} ${size / 2}l${-size / 2} ${size / 2}l${-size / 2} ${-size / 2}z`,
   behind: (x, y, size) => `M${x} ${y}l${size} ${size}h${-size}z`,
   down: (x, y, size) => `M${x} ${y}l${size} ${size}m0 ${-size}l${-size} ${size}`,
@@ -85,7 +87,7 @@ export function drawBox(box, look) {
   const named = (cell, at) => {
     const part = inFront ? (inFront[at] ? ' front' : ' back') : '';
     // Bold letters and a sign take room, and the end of a name must stay.
-    const taken = Number(leads(cell)) + Number(['down', 'lost', 'refusing'].includes(states[at]));
+    const taken = Number(leads(cell)) + Number(['down', 'lost', 'refusing', 'suspect'].includes(states[at]));
     return h('span', { class: `cell is-${states[at]}${part}` }, shortened(labelOf(cell), Math.max(3, letters - taken)));
   };
   const content = letters

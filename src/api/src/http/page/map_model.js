@@ -11,6 +11,7 @@ const NO_LINKS = {};
  * @typedef {Address & { name: string, state: string, links: { copies?: Address, feeds?: Address, shard?: number } }} Cell
  * @typedef {{ host: string, zone: string, drained: boolean, cells: Cell[], room: number }} Host
  * @typedef {{ name: string, kind: string, from: Address, to: Address, running?: boolean }} Move
+ * @typedef {{ name: string, shard?: number, primary: Address, blocker?: string, silentAt: number, downAt: number }} Suspect
  */
 
 export class FleetMap {
@@ -29,11 +30,15 @@ export class FleetMap {
   keepers = [];
   /** @type {Move[]} */
   moves = [];
+  /** Primaries that do not reply and are not yet considered down. @type {Suspect[]} */
+  suspects = [];
+  // The suspects by the labels of their groups or shards.
+  #suspected = new Map();
   #listed = [];
   #traces = [];
 
   take(reply) {
-    const { picture, whole, hosts, places, moves, ...source } = reply;
+    const { picture, whole, hosts, places, moves, suspects = [], ...source } = reply;
     if (whole && this.source?.cluster !== source.cluster) this.hosts.clear();
     if (whole) this.#forgetAllBut(new Set(hosts.map(({ host }) => host)));
     for (const { host, zone = '', drained = false, cells } of hosts) {
@@ -42,7 +47,8 @@ export class FleetMap {
       this.hosts.set(host, { host, zone, drained, cells: cells.map(cell), room });
     }
     if (places) [this.zones, this.keepers] = [new Map(places.zones), places.keepers];
-    if (this.#takeMoves(moves) || picture !== this.picture) {
+    const hasOtherSuspects = this.#takeSuspects(suspects, source['time-ms']);
+    if (this.#takeMoves(moves) || hasOtherSuspects || picture !== this.picture) {
       this.version += 1;
       this.instances = [...this.hosts.values()].reduce((sum, host) => sum + host.cells.length, 0);
     }
@@ -57,6 +63,23 @@ export class FleetMap {
       if (gone.length > present.size / 4) this.hosts.delete(host.host);
       else this.hosts.set(host.host, { ...host, drained: false, cells: [] });
     }
+  }
+
+  // Returns whether other primaries are suspect than before.
+  #takeSuspects(listed, at) {
+    const addresses = () => this.suspects.map((one) => address(one.primary)).join();
+    const before = addresses();
+    this.suspects = listed.map((one) => ({ ...one, silentAt: at - one['silent-ms'], downAt: at + one['down-in-ms'] }));
+    this.#suspected = new Map(this.suspects.map((one) => [labelOf({ name: one.name, links: one }), one]));
+    return addresses() !== before;
+  }
+
+  /** The state to draw. A replica that has lost the link to a suspect primary is not at fault. @param {Cell} cell */
+  stateOf(cell) {
+    const suspect = this.#suspected.size > 0 && this.#suspected.get(labelOf(cell));
+    if (!suspect) return cell.state;
+    if (address(cell) === address(suspect.primary)) return 'suspect';
+    return cell.state === 'behind' ? 'waiting' : cell.state;
   }
 
   // Returns whether a trace has ended.
@@ -96,7 +119,9 @@ export const labelOf = (cell) => (cell.links.shard === undefined ? cell.name : `
 export const STATE_WORDS = {
   primary: 'primary',
   new: 'new primary',
+  suspect: 'primary, not replying',
   replica: 'replica',
+  waiting: 'replica, waiting for its primary',
   bridge: 'bridge',
   behind: 'not in sync',
   down: 'down',

@@ -4,6 +4,7 @@ import { commandLine, copyable } from './advice.js';
 import { CHANGES_MAX, STATES, about, health, matches, title } from './details.js';
 import { begin, h, link, missing, time } from './elements.js';
 import { author, changed, history, timeline } from './history.js';
+import { countdown } from './incidents.js';
 import { namedRows, numbers, poolRows, rows, sizes } from './load.js';
 import { sign } from './map_cells.js';
 import { STATE_WORDS, labelOf, leads } from './map_model.js';
@@ -41,7 +42,9 @@ const primariesFirst = (cells) =>
   [...cells].sort((one, other) => (one.links.shard ?? 0) - (other.links.shard ?? 0) || leads(other) - leads(one));
 
 /** @param {Scene} scene */
-function fleet({ answers }) {
+function fleet({ answers, map }) {
+  if (map.instances === 0)
+    return [h('h2', { class: 'title' }, h('b', null, 'No groups yet')), typed(answers, 'Add one', ['group', 'add', 'NAME', 'HOST:PORT'])];
   const answer = answers.get(about.load('fleet'));
   const { pools = [], groups = [], hosts = [] } = answer?.value ?? {};
   return [
@@ -61,7 +64,7 @@ function group({ answers, map, now, name }) {
   const row = (cell) => {
     const [zone, { shard, copies }] = [map.hosts.get(cell.ip).zone, cell.links];
     const words = [
-      STATE_WORDS[cell.state],
+      STATE_WORDS[map.stateOf(cell)],
       shard !== undefined && `shard ${shard}`,
       zone && `zone ${zone}`,
       copies && `replicates from ${address(copies)}`,
@@ -69,14 +72,16 @@ function group({ answers, map, now, name }) {
     return h(
       'li',
       { key: address(cell) },
-      sign(cell.state),
+      sign(map.stateOf(cell)),
       link('host', cell.ip, address(cell)),
       dim(words.filter(Boolean).join(', ')),
     );
   };
   const past = answers.get(about.past(name))?.value?.slice(-3) ?? [];
+  const suspects = map.suspects.filter((suspect) => suspect.name === name);
   return [
     head(isCluster ? 'Redis Cluster' : 'Group', name, ' ', one && !isCluster && health(one)),
+    suspects.length > 0 && h('p', null, 'Without a reply: ', countdown(suspects, now)),
     one?.reason && h('p', null, one.reason),
     (one?.servers ?? [])
       .slice(0, 2)
@@ -94,9 +99,9 @@ function host({ answers, map, name }) {
     h(
       'li',
       { key: `${cell.port} ${cell.name}` },
-      sign(cell.state),
+      sign(map.stateOf(cell)),
       link('group', cell.name, labelOf(cell)),
-      dim(`${STATE_WORDS[cell.state]}, port ${cell.port}`),
+      dim(`${STATE_WORDS[map.stateOf(cell)]}, port ${cell.port}`),
     );
   return [
     head('Host', name, ' ', one?.drained && dim('drained')),

@@ -1,4 +1,4 @@
-// The strip of time: the requests of the last hour, and below them failovers, planned moves and settings. A dip and its cause stand one
+// The strip of time: the requests of the last hour, and below them failovers, switchovers and settings. A dip and its cause stand one
 // above the other.
 
 import { h, missing, room } from './elements.js';
@@ -38,6 +38,16 @@ function laneOf({ what: { switched, changed } }) {
   if (changed && !electionIn(changed)) return 2;
   if (changed) return electionIn(changed).option.endsWith('(failover)') ? 0 : 1;
   return ['automatic', 'emptied', 'stray'].includes(switched.kind) ? 0 : 1;
+}
+
+// The failovers since a time that gave a group or a shard a new primary, the oldest first.
+export function failoversSince(answers, since) {
+  const records = (answers.get(`strip ${hours}`)?.value ?? []).filter((record) => record.at >= since && laneOf(record) === 0);
+  return records.flatMap(({ revision, at, what: { switched, changed } }) => {
+    if (changed) return [{ name: electionIn(changed).names[0], revision, at }];
+    const { group: name, kind, fault, from, to, 'outage-ms': outage } = switched;
+    return fault || !to || kind === 'stray' ? [] : [{ name, revision, at, from, to, outage }];
+  });
 }
 
 function inWords(lane, records) {

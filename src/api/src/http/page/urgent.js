@@ -1,9 +1,10 @@
-// The lines below the band: each problem, the worst first; then what is under way.
+// The lines below the band: each problem, the worst first; then recent failovers, and what is under way.
 
 import { isSuffered } from './advice.js';
 import { h, link } from './elements.js';
 import { problem } from './findings.js';
 import { drainProgress, splitProgress, waits } from './fleet.js';
+import { failoverLines, recentFailovers, suspectLines } from './incidents.js';
 import { address, count } from './words.js';
 
 // More of one sort are one line; the tables have them all.
@@ -12,18 +13,17 @@ const LINES_OF_SORT = 2;
 export function urgent(answers, map, now) {
   const status = answers.get('v1/status')?.value;
   if (!status) return [];
-  const problems = [...status.problems].sort((one, other) => isSuffered(other) - isSuffered(one));
-  const work = underWay(status, answers.get('v1/changes')?.value, map, now);
+  const lines = (isMeant) => status.problems.filter(isMeant).map((one) => problem(status, one));
+  const problems = [...lines(isSuffered), ...suspectLines(status, map.suspects, now), ...lines((one) => !isSuffered(one))];
+  const work = [
+    ...failoverLines(recentFailovers(answers, map, now), now),
+    ...underWay(status, answers.get('v1/changes')?.value, map, now),
+  ];
   if (problems.length + work.length === 0) return [];
   const workLine = (line) => h('li', { class: 'work' }, h('div', null, line));
   return [
-    h('h2', { class: 'unseen' }, problems.length > 0 ? 'Needs attention' : 'In progress'),
-    h(
-      'ul',
-      { class: 'findings' },
-      problems.map((one) => problem(status, one)),
-      work.map(workLine),
-    ),
+    h('h2', { class: 'unseen' }, problems.length > 0 ? 'Needs attention' : 'Recent and running changes'),
+    h('ul', { class: 'findings' }, problems, work.map(workLine)),
   ];
 }
 
@@ -52,9 +52,9 @@ function underWay(status, changes, map, now) {
     ...few(
       clusters,
       (row) => [link('group', row.name), `: ${row.work.join('; ')}`, waits(row)],
-      (number) => `${number} Redis Clusters have changes in progress`,
+      (number) => `${number} Redis Clusters are under maintenance`,
     ),
     ...(balance ? [`rebalancing primaries across hosts: ${balance.left} left to move`] : []),
-    ...(groups.length > 0 ? [`instance changes in progress in ${count(groups.length, 'group')}`] : []),
+    ...(groups.length > 0 ? [`maintenance: instances are joining or leaving ${count(groups.length, 'group')}`] : []),
   ];
 }

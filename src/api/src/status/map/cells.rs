@@ -9,6 +9,7 @@ use cfgserver_model::{
 use cfgserver_state::{Regions, State, Zones};
 use serde::{Serialize, Serializer};
 
+use super::suspects::Suspect;
 use crate::status::judge::without_primary;
 use crate::status::write_refusals::write_refusals;
 use crate::status::{GroupHealth, StatusInput, down_since};
@@ -74,15 +75,18 @@ impl Serialize for Cell<'_> {
     }
 }
 
-pub(super) fn hosts<'a>(sources: &StatusInput<'a>) -> BTreeMap<IpAddr, MapHost<'a>> {
-    let (state, mut cells) = (sources.state, Vec::new());
+/// Returns the hosts and the suspect primaries, from one pass over the sightings.
+pub(super) fn hosts<'a>(sources: &StatusInput<'a>) -> (BTreeMap<IpAddr, MapHost<'a>>, Vec<Suspect>) {
+    let (state, mut cells, mut suspects) = (sources.state, Vec::new(), Vec::new());
     sources.each_group(|group, seen| {
         let members = group.members.keys();
         cells.extend(members.map(|address| member(sources, group, *address, seen)));
+        suspects.extend(Suspect::of_group(sources, group, seen));
     });
     for cluster in state.redis_clusters() {
-        let picture = sources.sightings.redis_cluster(&cluster.name);
-        cells.extend(nodes(cluster, &picture.unwrap_or_default()));
+        let picture = sources.sightings.redis_cluster(&cluster.name).unwrap_or_default();
+        cells.extend(nodes(cluster, &picture));
+        suspects.extend(Suspect::of_redis_cluster(cluster.name.as_str(), &picture));
     }
     cells.order_by_key(|cell| cell.address);
     let (zones, mut hosts) = (Zones::of(state), BTreeMap::new());
@@ -96,7 +100,7 @@ pub(super) fn hosts<'a>(sources: &StatusInput<'a>) -> BTreeMap<IpAddr, MapHost<'
         };
         hosts.entry(host).or_insert_with(empty).cells.push(cell);
     }
-    hosts
+    (hosts, suspects)
 }
 
 fn member<'a>(

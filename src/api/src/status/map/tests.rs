@@ -62,6 +62,22 @@ fn a_redis_cluster_in_which_no_node_answers_is_down() {
 }
 
 #[test]
+fn a_primary_that_does_not_reply_is_suspect_until_the_node_timeout() {
+    let (mut map, mut bench) = (MapCache::default(), MockCluster::new());
+    assert_eq!(read(&mut map, &bench, &Value::Null)["suspects"], Value::Null);
+    bench.cut(1);
+    bench.advance(1_000);
+    let reply = read(&mut map, &bench, &Value::Null);
+    let left_ms = bench.picture.node_timeout_ms - 1_000;
+    assert_eq!(
+        reply["suspects"],
+        json!([{"name": "carts", "shard": 1, "primary": at(1), "silent-ms": 1_000, "down-in-ms": left_ms}])
+    );
+    bench.advance(left_ms);
+    assert_eq!(read(&mut map, &bench, &reply)["suspects"], Value::Null);
+}
+
+#[test]
 fn a_new_primary_is_shown_for_a_minute() {
     let (mut map, mut bench) = (MapCache::default(), MockCluster::new());
     bench.promote(4, 1);

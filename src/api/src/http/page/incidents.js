@@ -1,0 +1,94 @@
+// Primaries that do not reply, and recent failovers: in words for the banner, and as lines below it.
+
+import { commandLine, copyable, manual } from './advice.js';
+import { h, link } from './elements.js';
+import { failoversSince } from './strip.js';
+import { address, ago, count, span } from './words.js';
+
+// The banner names a failover for so long.
+const RECENT = 10 * 60_000;
+// More of one sort are one line.
+const LINES_OF_SORT = 2;
+
+// The role keeps screen readers from announcing every second.
+const timer = (text) => h('span', { role: 'timer' }, text);
+const seconds = (ms) => span(Math.max(1, Math.round(ms / 1000)) * 1000);
+
+const nameOf = ({ name, shard }) => (shard === undefined ? name : `${name}/${shard}`);
+
+// `failover in 24 s`, for the suspect that is due first. The time is an estimate, and may run out early.
+export function countdown(suspects, now) {
+  const due = Math.min(...suspects.filter((one) => !one.blocker).map((one) => one.downAt));
+  if (due === Infinity) return 'no automatic failover';
+  const blocked = suspects.filter((one) => one.blocker).length;
+  return [
+    timer(due > now ? `failover in ${seconds(due - now)}` : 'failover is due'),
+    blocked > 0 && `, except for ${blocked}`,
+  ];
+}
+
+export const notReplying = (suspects) =>
+  suspects.length === 1 ? `The primary of ${nameOf(suspects[0])} is not replying` : `${suspects.length} primaries are not replying`;
+
+export function suspectLines(status, suspects, now) {
+  const line = (key, words, command, name) =>
+    h(
+      'li',
+      { key: `suspect ${key}`, class: 'served' },
+      h('div', null, h('b', { class: 'mark' }, '? '), words),
+      h('p', { class: 'do' }, 'Details: ', copyable(commandLine(status, command, name)), ' ', manual('primary-silent')),
+    );
+  if (suspects.length > LINES_OF_SORT) {
+    const examples = suspects.slice(0, LINES_OF_SORT).map((one) => [link('group', one.name, nameOf(one)), ', ']);
+    const words = [h('b', null, notReplying(suspects)), ' (', examples, `and ${suspects.length - LINES_OF_SORT} more): `];
+    return [line('', [words, countdown(suspects, now)], ['status', '--full'])];
+  }
+  return suspects.map((one) => {
+    const subject = h('b', null, `primary ${address(one.primary)} of `, link('group', one.name, nameOf(one)));
+    const why = one.blocker && ` (${one.blocker})`;
+    const words = [subject, ` has not replied for ${seconds(now - one.silentAt)}: `, countdown([one], now), why];
+    return line(nameOf(one), words, ['status'], one.name);
+  });
+}
+
+/**
+ * The last failover of each group in the last minutes, the latest first. The map lists them for a minute too, without their times:
+ * it is ahead of the history, and needs no permission to read that.
+ * @returns {{ name: string, at?: number, revision?: number, from?: object, to?: object, outage?: number }[]}
+ */
+export function recentFailovers(answers, map, now) {
+  const ended = map.moves.filter((move) => move.kind === 'failover' && !move.running);
+  const recorded = failoversSince(answers, now - RECENT);
+  const byName = new Map([...ended, ...recorded].map((one) => [one.name, one]));
+  return [...byName.values()].sort((one, other) => (other.at ?? now) - (one.at ?? now));
+}
+
+const when = ({ at }, now) => at !== undefined && timer(` ${ago(Math.max(1_000, now - at))}`);
+
+// `orders failed over 12 s ago`
+export const failedOver = (failovers, now) => [
+  `${failovers.length === 1 ? failovers[0].name : count(failovers.length, 'group')} failed over`,
+  when(failovers[0], now),
+];
+
+export function failoverLines(failovers, now) {
+  const steps = (some) => {
+    const revisions = some.map((one) => one.revision).filter(Boolean);
+    const [first, last] = [Math.min(...revisions), Math.max(...revisions)];
+    return revisions.length > 0 && ['. ', link('change', first === last ? first : `${first}-${last}`, 'Steps')];
+  };
+  const line = (one) => [
+    link('group', one.name),
+    ' failed over',
+    when(one, now),
+    one.from && ` from ${address(one.from)} to ${address(one.to)}`,
+    one.outage > 0 && `, after ${span(one.outage)} without a primary`,
+    steps([one]),
+  ];
+  if (failovers.length <= 1) return failovers.map(line);
+  const longest = Math.max(...failovers.map((one) => one.outage ?? 0));
+  const names = failovers.slice(0, LINES_OF_SORT).map((one, at) => [at > 0 && ', ', link('group', one.name)]);
+  const more = failovers.length > LINES_OF_SORT && ` and ${failovers.length - LINES_OF_SORT} more`;
+  const outage = longest > 0 && `, after at most ${span(longest)} without a primary`;
+  return [[failedOver(failovers, now), ' (', names, more, ')', outage, steps(failovers)]];
+}

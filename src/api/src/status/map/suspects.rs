@@ -1,0 +1,159 @@
+//! Primaries that have stopped replying and are not yet considered down, with the time left.
+
+use std::collections::BTreeMap;
+
+use cfgserver_failover::planner::failover_blocker;
+use cfgserver_model::replies::is_access_error;
+use cfgserver_model::{
+    Address, DurationMs, Group, Instant, LinkState, RedisClusterSnapshot, ShardNumber, Sighting, Verdict,
+};
+use serde::Serialize;
+
+use crate::status::judge::is_healthy;
+use crate::status::{StatusInput, nodes};
+
+/// A PING that is unanswered for this long is more than a slow reply.
+const UNANSWERED_MS_MIN: DurationMs = 1_000;
+/// A healthy primary is probed at least every 3 s, so a shorter gap between replies shows nothing.
+const REPLY_GAP_MS_MIN: DurationMs = 4_000;
+const NO_CANDIDATE: &str = "no replica can be promoted";
+
+/// A primary that does not reply. Holds instants, so that a cached map has a current countdown.
+#[derive(Debug)]
+pub(super) struct Suspect {
+    name: String,
+    shard: Option<ShardNumber>,
+    primary: Address,
+    since: Instant,
+    down_after_ms: DurationMs,
+    blocker: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct SuspectRow<'a> {
+    /// The group or Redis Cluster.
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<ShardNumber>,
+    primary: Address,
+    silent_ms: DurationMs,
+    /// Estimated time until the primary is considered down.
+    down_in_ms: DurationMs,
+    /// Why no failover would follow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blocker: Option<&'a str>,
+}
+
+impl Suspect {
+    pub(super) fn of_group(
+        sources: &StatusInput<'_>,
+        group: &Group,
+        seen: &BTreeMap<Address, Sighting>,
+    ) -> Option<Self> {
+        let has_primary = group.outage.is_none() && !group.unproven;
+        let sighting = seen.get(&group.primary).filter(|_| has_primary)?;
+        let since = silent_since(sighting, sources.now)?;
+        let mut down_after_ms = group.config.effective_down_after_ms();
+        if sighting.refused && group.config.refused_after_ms > 0 {
+            down_after_ms = down_after_ms.min(group.config.refused_after_ms);
+        }
+        let left_ms = down_after_ms.saturating_sub(sources.now.since(since));
+        let blocker = failover_blocker(group, sources.times)
+            .filter(|blocker| blocker.remaining_ms(sources.times).is_none_or(|ms| ms > left_ms))
+            .map(|blocker| blocker.to_string())
+            .or_else(|| sources.node.leader.is_none().then(|| "there is no leader".to_owned()))
+            .or_else(|| nodes::failover_obstacle(sources, group))
+            .or_else(|| (!is_healthy(sources, group, seen)).then(|| NO_CANDIDATE.to_owned()));
+        Some(Self {
+            name: group.name.to_string(),
+            shard: None,
+            primary: group.primary,
+            since,
+            down_after_ms,
+            blocker,
+        })
+    }
+
+    pub(super) fn of_redis_cluster(name: &str, picture: &RedisClusterSnapshot) -> Vec<Self> {
+        let suspects = picture.primaries().filter_map(|(shard, _, primary)| {
+            let silent_ms = primary.unreachable_ms().filter(|ms| *ms < picture.node_timeout_ms)?;
+            let mut nodes = picture.nodes.values();
+            let has_replica = nodes.any(|node| node.shard == Some(shard) && node.is_up());
+            primary.down_ms().is_none().then(|| Self {
+                name: name.to_owned(),
+                shard: Some(shard),
+                primary: primary.address,
+                since: picture.at.minus(silent_ms),
+                down_after_ms: picture.node_timeout_ms,
+                blocker: (!has_replica).then(|| NO_CANDIDATE.to_owned()),
+            })
+        });
+        suspects.collect()
+    }
+
+    pub(super) fn row(&self, now: Instant) -> SuspectRow<'_> {
+        let silent_ms = now.since(self.since);
+        SuspectRow {
+            name: &self.name,
+            shard: self.shard,
+            primary: self.primary,
+            silent_ms,
+            down_in_ms: self.down_after_ms.saturating_sub(silent_ms),
+            blocker: self.blocker.as_deref(),
+        }
+    }
+}
+
+/// Returns since when an instance that still counts as up has not replied. The age of the last reply is not enough: a node may
+/// probe a healthy primary only once a minute.
+fn silent_since(sighting: &Sighting, now: Instant) -> Option<Instant> {
+    // An instance that rejects this node may serve other clients, and is not failed over.
+    if sighting.verdict != Verdict::Up || is_access_error(sighting.last_error()) {
+        return None;
+    }
+    let is_connected = sighting.link == LinkState::Connected;
+    if let Some(sent_at) = sighting.ping_sent_at
+        && now.since(sent_at) >= UNANSWERED_MS_MIN
+    {
+        return Some(if is_connected { sent_at } else { sighting.ok_reply_at });
+    }
+    let has_failed = !is_connected || (sighting.error.is_some() && sighting.info_error().is_none());
+    let is_late = now.since(sighting.ok_reply_at) >= REPLY_GAP_MS_MIN;
+    ((sighting.refused && !is_connected) || (has_failed && is_late)).then_some(sighting.ok_reply_at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failed_probe_makes_a_primary_suspect() {
+        type Case = (&'static str, fn(&mut Sighting), Option<u64>);
+        fn lose_link(seen: &mut Sighting, ok_reply_at: u64) {
+            (seen.link, seen.ok_reply_at) = (LinkState::Disconnected, Instant(ok_reply_at));
+        }
+        #[rustfmt::skip]
+        let cases: [Case; 9] = [
+            ("probed once a minute", |_| {}, None),
+            ("a slow reply", |seen| seen.ping_sent_at = Some(Instant(59_500)), None),
+            ("frozen", |seen| seen.ping_sent_at = Some(Instant(58_000)), Some(58_000)),
+            ("reconnecting", |seen| lose_link(seen, 57_500), None),
+            ("unreachable", |seen| lose_link(seen, 55_000), Some(55_000)),
+            ("killed", |seen| { lose_link(seen, 59_900); seen.refused = true }, Some(59_900)),
+            ("a wrong password", |seen| { lose_link(seen, 0); seen.error = Some("WRONGPASS invalid".into()) }, None),
+            ("INFO is unusable", |seen| seen.error = Some("ERR unknown command".into()), None),
+            ("already down", |seen| { lose_link(seen, 0); seen.verdict = Verdict::Down { since: Instant(1) } }, None),
+        ];
+        for (name, change, since) in cases {
+            let mut seen = Sighting {
+                verdict: Verdict::Up,
+                link: LinkState::Connected,
+                ok_reply_at: Instant(1_000),
+                ..Sighting::default()
+            };
+            change(&mut seen);
+            assert_eq!(silent_since(&seen, Instant(60_000)), since.map(Instant), "{name}");
+        }
+    }
+}
