@@ -1,4 +1,4 @@
-//! `cfgserver changes`, `failover`, `drain`, `undrain`, `balance`, `region`, `joined`, `redis-cluster` and `forget-proxy`: planned work.
+//! `cfgserver maintenance`, `failover`, `drain`, `undrain`, `balance`, `region`, `joined`, `redis-cluster` and `forget-proxy`: planned work.
 //!
 //! Computing and formatting the remaining work is in `cfgserver_maintenance::planned_work`.
 
@@ -20,6 +20,7 @@ pub use options::{
     FORGET_PROXY_HELP, ForgetProxyOptions, MoveOptions, SwitchOptions, TakeoverOptions, UndrainOptions,
     parse_duration_arg,
 };
+pub(super) use progress_bar::with_spinner;
 pub(super) use redis_cluster::wait_for_shape;
 pub use redis_cluster::{
     AbandonOptions, CloseOptions, ClusterTakeoverOptions, ForgetNodeOptions, PromoteOptions, REDIS_CLUSTER_HELP,
@@ -27,5 +28,5 @@ pub use redis_cluster::{
     reshard,
 };
 pub use region::{balance, go_home, switch, take_over};
-pub(super) use run::{ProgressPrinter, remaining_work};
+pub(super) use run::{CommandRefused, ProgressPrinter, is_confirmed, remaining_work, run_command};
 pub use run::{forget_proxy, run};

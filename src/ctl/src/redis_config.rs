@@ -1,4 +1,4 @@
-//! `cfgserver config`: shows the Redis settings whose values differ between the instances of a
+//! `cfgserver redis-config`: shows the Redis settings whose values differ between the instances of a
 //! fleet.
 //!
 //! ```text
@@ -24,9 +24,9 @@ use crate::status::{Column, ColumnAlign, table};
 
 pub const HELP: &str = "\
 Examples:
-  cfgserver config                # show every setting that differs between instances
-  cfgserver config 'maxmemory*'   # show only matching settings
-  cfgserver config --list         # list the settings allowed in a fleet file, with their possible values
+  cfgserver redis-config                # show every setting that differs between instances
+  cfgserver redis-config 'maxmemory*'   # show only matching settings
+  cfgserver redis-config --list         # list the settings allowed in a fleet file, with their possible values
 
 Passwords are compared but never shown.
 
@@ -47,7 +47,7 @@ pub struct ConfigOptions {
     list: bool,
 }
 
-/// Runs `cfgserver config`: queries a node and prints the differences. Returns the exit code.
+/// Runs `cfgserver redis-config`: queries a node and prints the differences. Returns the exit code.
 pub fn run(options: &ConfigOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     if options.list {
         say_sanitized(&settable());
@@ -59,7 +59,11 @@ pub fn run(options: &ConfigOptions, nodes: &ClusterClient) -> anyhow::Result<u8>
     if options.json {
         say(&format!("{}\n", serde_json::to_string(&config)?));
     } else {
-        say_sanitized(&show(&config));
+        let matches_nothing = config.instances > 0 && config.same == 0 && config.settings.is_empty();
+        match options.pattern.as_ref().filter(|_| matches_nothing) {
+            Some(pattern) => say_sanitized(&format!("No Redis setting matches '{pattern}'.\n")),
+            None => say_sanitized(&show(&config)),
+        }
         for silent in config.silent.iter().take(SILENT_SHOWN) {
             complain!("cfgserver: not compared: {}", printable(silent));
         }
@@ -90,6 +94,11 @@ const PLACES_SHOWN: usize = 4;
 
 /// Renders the settings that have several values, listing the instances with the less common ones.
 pub fn show(config: &FleetConfig) -> String {
+    match config.instances {
+        0 => return "No Redis instance was compared.\n".to_owned(),
+        1 => return "There is only 1 instance, so no settings differ.\n".to_owned(),
+        _ => {}
+    }
     let values = config.settings.iter().flat_map(|setting| {
         let values = setting.values.iter().enumerate();
         values.map(|(index, value)| (setting.name.as_str(), index == 0, value))
@@ -214,7 +223,7 @@ save       3600 1 300 100        399
         );
         let manual = include_str!("../../../docs/operations/redis-configuration.md");
         assert!(
-            manual.contains("cfgserver config --list"),
+            manual.contains("cfgserver redis-config --list"),
             "the manual leads to the list"
         );
     }

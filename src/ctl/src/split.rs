@@ -3,6 +3,7 @@
 
 mod servers;
 
+use cfgserver_model::text::count;
 use std::fmt::Write as _;
 
 use cfgserver_client::ask::{EXIT_OK, block_on};
@@ -63,7 +64,8 @@ fn lines(options: &SplitOptions, servers: &[SplitServerEntry]) -> Result<String,
     if !given.is_empty() && !given.len().is_multiple_of(new) {
         let given = given.len();
         return Err(format!(
-            "{given} instances cannot be divided evenly among {new} new groups"
+            "{} cannot be divided evenly among {new} new groups",
+            count(given as u64, "instance")
         ));
     }
     let (pool, is_known) = (&options.pool, servers.iter().any(|server| server.is_existing));

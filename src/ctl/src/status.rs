@@ -1,7 +1,7 @@
 //! `cfgserver status`: shows problems, and the pools, zones, hosts and nodes of a cluster.
 //!
 //! ```text
-//! CFG STATUS --run--> FleetStatus --show--> tables
+//! CFG STATUS --run--> FleetStatus --show--> tables --Screen--> wrapped and coloured text
 //! ```
 //!
 //! Problems are detected by the node, in `cfgserver_api::status`.
@@ -12,6 +12,7 @@ mod lists;
 mod names;
 mod redis_cluster;
 mod run;
+mod screen;
 mod show;
 
 use cfgserver_model::NodeId;
@@ -20,11 +21,13 @@ pub(super) use columns::{Column, ColumnAlign, table};
 pub use group::show_group;
 pub(super) use names::is_at;
 pub use run::run;
+pub use screen::Screen;
 pub use show::show;
 
 pub const HELP: &str = "\
 Examples:
   cfgserver status             # overview: problems, pools and zones
+  cfgserver status --watch     # the same, refreshed until Ctrl-C
   cfgserver status hosts       # every host, starting with those that are down
   cfgserver status pools       # every pool
   cfgserver status replicas    # every replica, by replication lag
@@ -37,10 +40,11 @@ Examples:
   cfgserver status 10.1.0.7    # details of a pool, host, zone, region, instance or proxy
 
 If a name is ambiguous, the group takes precedence.
+On a terminal, the output is fitted to its width, and health is coloured unless NO_COLOR is set.
 
 Exit codes: 0 healthy, 2 something needs attention, 1 no node responded, 64 invalid command line.";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct StatusOptions {
     /// A view, or the name of a group, pool, host, zone or region [default: the overview]
     #[arg(value_name = "VIEW|NAME")]
@@ -51,6 +55,9 @@ pub struct StatusOptions {
     /// Print the node's full reply as JSON
     #[arg(long)]
     pub json: bool,
+    /// Refresh every 2 seconds until interrupted
+    #[arg(short, long)]
+    pub watch: bool,
 }
 
 /// The view or object that `cfgserver status` shows.

@@ -35,7 +35,7 @@ pub use instance_changes::{
     may_order,
 };
 use instance_changes::{group_lines, members_rows, unused_rows};
-pub use plan::{DrainBlocker, DrainBlockerKind, DrainPlan};
+pub use plan::{DrainBlocker, DrainBlockerKind, DrainPlan, on_hold_line};
 pub use regions::{StayingGroups, SwitchPlan, TakeoverPlan, check_switch, check_takeover};
 pub use settings::InstanceSettings;
 pub use shards::ClusterRow;

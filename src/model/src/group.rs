@@ -336,6 +336,18 @@ pub enum FailoverAbortReason {
     Primary(Arc<str>),
 }
 
+impl std::fmt::Display for FailoverAbortReason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::NoGoodReplica => f.write_str("no replica could be promoted"),
+            Self::Candidate(why) => write!(f, "the candidate failed: {why}"),
+            Self::PrimaryBack => f.write_str("the primary was back"),
+            Self::Timeout => f.write_str("failover-timeout ran out"),
+            Self::Primary(why) => write!(f, "the primary failed: {why}"),
+        }
+    }
+}
+
 impl Failover {
     /// Returns the instances to promote: the candidate, and the second one in a split.
     pub fn candidates(&self) -> impl Iterator<Item = (Address, &RunId)> {

@@ -34,6 +34,11 @@ impl fmt::Display for PlannedWorkMode {
 }
 
 impl PlannedWorkMode {
+    /// The message for work that waits because maintenance was never enabled.
+    pub const DISABLED: &'static str = "maintenance is disabled. Enable it with: cfgserver maintenance resume";
+    /// The message for work that waits because maintenance is paused.
+    pub const PAUSED: &'static str = "maintenance is paused. Resume it with: cfgserver maintenance resume";
+
     /// Whether planned work may run at `now`. Takes wall-clock time, because operators specify the
     /// end of a pause that way.
     pub fn is_enabled(self, now: Timestamp) -> bool {
@@ -46,6 +51,15 @@ impl PlannedWorkMode {
         match self {
             Self::PausedUntil(end) if end <= now => Self::On,
             other => other,
+        }
+    }
+
+    /// Returns why maintenance must wait at `now`, and what to type. `None` if it may run.
+    pub fn blocker(self, now: Timestamp) -> Option<&'static str> {
+        match self.at(now) {
+            Self::On => None,
+            Self::Off => Some(Self::DISABLED),
+            Self::Paused | Self::PausedUntil(_) => Some(Self::PAUSED),
         }
     }
 

@@ -128,7 +128,7 @@ mod tests {
             ("max-memory", "1gb", "did you mean maxmemory?"),
             ("port", "6379", "redis.conf"),
             ("requirepass", "x", "password"),
-            ("slaveof", "no one", "SENTINEL FAILOVER"),
+            ("slaveof", "no one", "cfgserver failover"),
             ("appendonly", "yes", "starts empty"),
             ("xyzzy", "1", "cannot be managed in the fleet file"),
             ("maxmemory-policy", "lru", "noeviction, allkeys-lru"),

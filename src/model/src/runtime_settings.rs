@@ -26,6 +26,16 @@ pub enum RuntimeSetting {
     Period(DebugPeriod, DurationMs),
 }
 
+impl std::fmt::Display for RuntimeSetting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Log(level) => write!(f, "loglevel {}", level.as_str()),
+            Self::Simulate(failures) => write!(f, "simulate-failure flags {}", failures.flags()),
+            Self::Period(period, ms) => write!(f, "{} {ms}", period.name()),
+        }
+    }
+}
+
 /// The `SENTINEL SIMULATE-FAILURE` flags: the points of a failover at which this node exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SimulatedFailures {

@@ -46,6 +46,20 @@ pub enum ClusterAction {
 }
 
 impl ClusterAction {
+    /// Returns the subcommand of `cfgserver redis-cluster` that requests this action.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Promote(_) | Self::ForcePromote(_) => "promote",
+            Self::Replace { .. } => "replace",
+            Self::Takeover { .. } => "takeover",
+            Self::Close { .. } => "close",
+            Self::Reshard(_) | Self::ReshardWith(..) => "reshard",
+            Self::Abandon(_) => "abandon",
+            Self::Forget(_) => "forget",
+            Self::Release(_) => "release",
+        }
+    }
+
     /// The feature level from which a leader knows this action.
     pub fn level(&self) -> u32 {
         match self {

@@ -2,7 +2,7 @@
 
 use cfgserver_model::{
     Address, ClockReading, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, ObservedClusterNode,
-    PlannedWorkMode, RedisCluster, RedisClusterSnapshot, ShardNumber, SlotWork, Timestamp,
+    RedisCluster, RedisClusterSnapshot, ShardNumber, SlotWork, Timestamp,
 };
 use cfgserver_state::State;
 
@@ -117,9 +117,9 @@ impl<'a> ClusterInput<'a> {
 
     /// Returns why planned work is disabled.
     pub fn planned_work_blocker(&self) -> Option<String> {
-        let is_off = self.state.header().planned_work == PlannedWorkMode::Off;
-        let off = || is_off.then(|| "planned work is off: cfgserver changes resume".to_owned());
-        self.orders_blocker().or_else(off)
+        let mode = self.state.header().planned_work;
+        let disabled = || mode.blocker(self.times.wall).map(str::to_owned);
+        self.orders_blocker().or_else(disabled)
     }
 
     /// Returns why the Redis Cluster is too unstable for orders, which could collide with one of

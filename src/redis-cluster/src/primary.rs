@@ -255,7 +255,7 @@ pub(super) fn reason_to_wait(
         let (why, name) = (&given_up.why, &input.cluster.name);
         let end = at(given_up.until.0 - input.times.log.0);
         return Some(ClusterDecision::Blocked(format!(
-            "the last switchover was aborted ({why}): the next one waits {end}, or for cfgserver changes resume {}",
+            "the last switchover was aborted ({why}): the next one waits {end}, or for cfgserver maintenance resume {}",
             shell::operand(name)
         )));
     }

@@ -30,6 +30,9 @@ pub struct ClusterPlan {
     pub name: String,
     /// All blockers; empty if the request can be carried out.
     pub refused: Vec<String>,
+    /// In a dry run: why the operation cannot start yet, if maintenance is disabled or paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_hold: Option<String>,
     /// A description of the steps and their impact.
     pub lines: Vec<String>,
     /// Whether there is anything to do.
@@ -40,6 +43,17 @@ pub struct ClusterPlan {
     /// The id of the node that is replaced or forgotten.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
+}
+
+impl ClusterPlan {
+    /// Turns the plan into that of a dry run, which disabled or paused maintenance does not block.
+    pub fn make_dry_run(&mut self, input: &ClusterInput<'_>, work: &ClusterWork) {
+        let hold = input.state.header().planned_work.blocker(input.times.wall);
+        if let Some(at) = self.refused.iter().position(|why| Some(why.as_str()) == hold) {
+            self.on_hold = Some(self.refused.remove(at));
+            self.changes = self.refused.is_empty() && *work != input.cluster.work;
+        }
+    }
 }
 
 /// Runs the preflight checks for a request. Returns the plan, and the work that carries it out.
@@ -110,7 +124,7 @@ impl<'a> ClusterPreflight<'a> {
         let is_busy = work.is_pending() || work.moving.is_some();
         let name = &input.cluster.name;
         let busy = is_busy.then(|| {
-            format!("another operation is in progress in {name}: try again when cfgserver changes --watch exits")
+            format!("another operation is in progress in {name}: try again when cfgserver maintenance --watch exits")
         });
         self.refuse(
             [input.planned_work_blocker(), busy, input.instability()]

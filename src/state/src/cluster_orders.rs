@@ -12,7 +12,7 @@ impl State {
             self.header().planned_work.at(wall),
             PlannedWorkMode::On | PlannedWorkMode::Off
         );
-        let paused = || is_paused.then(|| "planned work is paused: cfgserver changes resume".to_owned());
+        let paused = || is_paused.then(|| PlannedWorkMode::PAUSED.to_owned());
         self.observe_only_reason(cluster).or_else(paused)
     }
 

@@ -50,7 +50,7 @@ pub enum Rejection {
     AddressTaken(GroupName),
     /// An instance of a new group is joining another group, or is recorded as having left it.
     #[error(
-        "an instance joins or has left group '{0}' by plan: CFG CHANGES shows it, CFG REPLICA FORGET gives it free"
+        "an instance is joining or has left group '{0}': see cfgserver maintenance, or release it with cfgserver replica forget HOST:PORT"
     )]
     Outsider(GroupName),
     /// An instance of a new group is a node of a Redis Cluster.

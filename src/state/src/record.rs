@@ -88,13 +88,13 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// A key of an unknown shape.
-    #[error("unknown state record key {0:?}")]
+    #[error("unknown state record key '{}'", .0.escape_ascii())]
     Key(Vec<u8>),
     /// The records are inconsistent with each other.
     #[error("state records contradict each other: {0}")]
     Contradiction(String),
     /// A value that does not decode.
-    #[error("state record {key:?} does not decode: {reason}")]
+    #[error("state record '{}' does not decode: {reason}", .key.escape_ascii())]
     Value {
         key: Vec<u8>,
         /// The decoder's error.

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use cfgserver_test_support::{Client, Group, Lab, Node, NodeOptions, SOON, Value, wait_until};
 
+const INVALID_NAME: &str =
+    "ERR Invalid group name: 1 to 255 bytes of printable ASCII without spaces or commas are needed";
+
 /// What must not move: the groups with their settings, and the nodes.
 fn facts(node: &Node) -> String {
     let fields = [
@@ -141,7 +144,7 @@ fn a_monitor_that_cannot_be_is_refused() {
                 "ERR Address already belongs to group 'alpha'.",
             ),
             ("SENTINEL MONITOR alpha 127.0.0.1 12 1", "ERR Duplicate master name."),
-            ("SENTINEL MONITOR be,ta 127.0.0.1 12 1", "ERR Invalid group name."),
+            ("SENTINEL MONITOR be,ta 127.0.0.1 12 1", INVALID_NAME),
         ],
     );
     let before = facts(&node);
@@ -150,7 +153,7 @@ fn a_monitor_that_cannot_be_is_refused() {
     assert_eq!(answer, Value::Error(odd.to_owned()));
     for name in ["", "be ta", "b\u{e9}ta", &"x".repeat(256)] {
         let answer = node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", "12", "1"]);
-        assert_eq!(answer, Value::Error("ERR Invalid group name.".to_owned()), "{name:?}");
+        assert_eq!(answer, Value::Error(INVALID_NAME.to_owned()), "{name:?}");
     }
     assert_eq!(facts(&node), before);
     let longest = "x".repeat(255);

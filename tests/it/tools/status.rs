@@ -1,5 +1,8 @@
 //! `cfgserver status` on real nodes and real instances. Each address of the loopback network stands for a host.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
 use cfgserver_api::status::{FleetStatus, GroupStatus, Health, IsolatedPrimary};
 use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, Redis, SOON, cfgserver, shown, wait_for, wait_until};
 
@@ -41,12 +44,78 @@ fn row<'a>(text: &'a str, first: &str) -> Vec<&'a str> {
 }
 
 #[test]
+fn disabled_maintenance_allows_dry_runs_and_is_reported_once_work_waits() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let address = format!("127.0.0.1:{}", node.port);
+    let run = |words: &[&str]| {
+        shown(
+            &cfgserver()
+                .args(words)
+                .env("CFGSERVER_NODES", &address)
+                .output()
+                .unwrap(),
+        )
+    };
+    let [primary, _replica] = pair(&lab, EAST, WEST);
+    assert!(
+        node.call(&["SENTINEL", "MONITOR", "g", EAST, &primary.port.to_string(), "1"])
+            .is_ok()
+    );
+    let plan = wait_for("the drain is possible", FAILOVER, || {
+        let (code, text) = run(&["drain", EAST, "--dry-run", "--full-copies"]);
+        (code == 0).then_some(text)
+    });
+    assert!(
+        plan.contains("1 primary to move") && plan.contains("maintenance is disabled"),
+        "{plan}"
+    );
+    let (code, text) = run(&["drain", EAST, "--for", "1h", "--reason", "test", "--full-copies"]);
+    assert!(
+        code == 1 && text.contains("cannot be drained: maintenance is disabled"),
+        "{text}"
+    );
+
+    let new = start(&lab, WEST, &[]);
+    assert!(
+        node.call(&["CFG", "REPLICA", "ADD", "g", &format!("{WEST}:{}", new.port)])
+            .is_ok()
+    );
+    let (code, text) = run(&["status"]);
+    assert!(
+        code == 2 && text.contains("changes are waiting: maintenance is disabled"),
+        "{text}"
+    );
+    assert!(node.call(&["CFG", "CHANGES", "PAUSE"]).is_ok());
+    let (code, text) = run(&["status"]);
+    assert!(
+        code == 0 && text.contains("changes are waiting: maintenance is paused"),
+        "{text}"
+    );
+    let (code, text) = run(&["maintenance", "stop"]);
+    assert!(code == 1 && text.contains("expected pause, resume, cancel"), "{text}");
+}
+
+#[test]
+fn watch_repeats_without_escapes_in_a_pipe_and_ends_with_its_reader() {
+    let lab = Lab::bare();
+    let node = Node::alone(&lab);
+    let mut watch = cfgserver();
+    watch.args(["status", "--watch", "--node", &format!("127.0.0.1:{}", node.port)]);
+    let mut child = watch.stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let lines = lines.inspect(|line| assert!(!line.contains('\x1b'), "{line}"));
+    assert_eq!(lines.filter(|line| line.starts_with("revision ")).take(2).count(), 2);
+    wait_until("the command has exited", SOON, || child.try_wait().unwrap().is_some());
+}
+
+#[test]
 fn a_good_night_and_a_bad_one() {
     let Some(lab) = Lab::open() else { return };
     let node = Node::alone(&lab);
     let address = format!("127.0.0.1:{}", node.port);
     let (code, empty) = status(&address, &[]);
-    assert!(code == 0 && row(&empty, "GROUPS")[1] == "OK", "{code} {empty}");
+    assert!(code == 0 && empty.contains("There are no groups"), "{code} {empty}");
 
     let [mut first, kept] = pair(&lab, EAST, WEST);
     let [other, mut second] = pair(&lab, WEST, EAST);
@@ -66,7 +135,7 @@ fn a_good_night_and_a_bad_one() {
         let (code, text) = status(&address, &[]);
         (code == 0).then_some(text)
     });
-    assert!(good.contains(" OK ") && good.contains(", 1 of 1 nodes"), "{good}");
+    assert!(good.contains(" OK ") && good.contains(", 1 of 1 node\n"), "{good}");
     assert_eq!(row(&good, "sigma"), ["sigma", "2", "2", "0", "0"]);
     assert_eq!(row(&good, "east")[..6], ["east", "1", "0", "0", "1", "1"]);
 
@@ -76,8 +145,7 @@ fn a_good_night_and_a_bad_one() {
     second.kill();
     let bad = wait_for("the host is down and its primary is replaced", FAILOVER, || {
         let (code, text) = status(&address, &[]);
-        let is_over =
-            text.contains("its primary was replaced within") && text.contains("2 groups have no healthy replica");
+        let is_over = text.contains("its primary failed over in") && text.contains("2 groups have no healthy replica");
         (code == 2 && is_over).then_some(text)
     });
     assert!(

@@ -29,7 +29,14 @@ fn commands(text: &str) -> Vec<&str> {
     let is_command = |found: &&str| {
         let verb = found.split(' ').nth(1).unwrap_or_default();
         [
-            "status", "changes", "import", "balance", "region", "undrain", "apply", "plan",
+            "status",
+            "maintenance",
+            "import",
+            "balance",
+            "region",
+            "undrain",
+            "apply",
+            "plan",
         ]
         .contains(&verb)
     };
@@ -137,5 +144,5 @@ fn a_printed_command_has_no_option_for_nodes_of_the_environment() {
     let place = format!("127.0.0.1:{}", node.port);
     let output = cfgserver().arg("status").env("CFGSERVER_NODES", place).output();
     let (_, text) = shown(&output.unwrap());
-    assert!(text.contains("cfgserver changes resume"), "{text}");
+    assert!(text.contains("cfgserver maintenance resume"), "{text}");
 }

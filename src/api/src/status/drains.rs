@@ -39,7 +39,7 @@ pub(super) fn overdue(sources: &StatusInput<'_>) -> Option<Finding> {
             let late = format_duration(sources.times.wall.0.saturating_sub(drain.until.0));
             format!("still drained, expected back {late} ago: cfgserver undrain {host}")
         }
-        _ => "are still drained and overdue: cfgserver changes".to_owned(),
+        _ => "are still drained and overdue: cfgserver maintenance".to_owned(),
     };
     let brief = |number| format!("{} drained for too long", count_are(number, "host"));
     finding(

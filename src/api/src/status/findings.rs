@@ -1,6 +1,7 @@
 //! Builds the problems and notes of a fleet status: one finding per condition, worst first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use cfgserver_failover::planner::{has_the_only_keys, is_promoted_in_remote_region, missing_keys};
 use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, shell, until};
@@ -58,8 +59,8 @@ pub(super) struct GroupIssues<'a> {
     off: BTreeMap<Option<Timestamp>, Vec<&'a GroupName>>,
     /// Groups in mode `observe`.
     observed: Vec<&'a GroupName>,
-    /// Groups that external Sentinels monitor, with the address of one of them.
-    foreign: Vec<(&'a GroupName, Address)>,
+    /// Groups that external Sentinels monitor, with the addresses of those.
+    foreign: Vec<(&'a GroupName, Vec<Address>)>,
     /// Groups whose primary is unresponsive but not yet considered down, with the time since its
     /// last reply.
     silent: Vec<(&'a Group, DurationMs)>,
@@ -127,8 +128,9 @@ impl<'a> GroupIssues<'a> {
             self.observed.push(&group.name);
         }
         let foreign = sources.sightings.foreign_sentinels(group.id, sources.now);
-        self.foreign
-            .extend(foreign.first().map(|address| (&group.name, *address)));
+        if !foreign.is_empty() {
+            self.foreign.push((&group.name, foreign));
+        }
     }
 
     /// Merges in the issues of the next batch of groups.
@@ -304,7 +306,13 @@ impl<'a> GroupIssues<'a> {
         } else {
             "require"
         };
-        let text = format!("{verb} {quorum} votes, more than there are voting nodes: no automatic failover");
+        let text = format!(
+            "{verb} {quorum} votes, more than there are voting nodes: no automatic failover. Add or start nodes, or run: cfgserver group set {} quorum=N",
+            match self.outvoted.as_slice() {
+                [group] => shell::operand(&group.name),
+                _ => shell::operand("GROUP"),
+            }
+        );
         let names = self.outvoted.iter().map(|group| &group.name);
         let brief = |number| format!("{} a quorum that is too high", count_have(number, "group"));
         finding("quorum-too-high", "group", names, text, brief)
@@ -352,11 +360,13 @@ impl<'a> GroupIssues<'a> {
             );
             notes.push(note("observed", "override", text, &self.observed));
         }
-        if let Some((_, sentinel)) = self.foreign.first() {
+        if !self.foreign.is_empty() {
+            let sentinels = self.foreign.iter().flat_map(|(_, sentinels)| sentinels);
             let names: Vec<_> = self.foreign.iter().map(|(name, _)| *name).collect();
             let text = format!(
-                "{}: also monitored by a foreign Sentinel at {sentinel}, which may start a failover",
-                subject(&names)
+                "{}: also monitored by {}, which may start a failover",
+                subject(&names),
+                sentinels_on(&sentinels.map(|sentinel| sentinel.ip).collect())
             );
             notes.push(note("foreign-sentinel", "note", text, &names));
         }
@@ -384,6 +394,21 @@ fn silent_ms(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, 
     let primary = seen.get(&group.primary).filter(|_| sources.node.leads())?;
     let ms = sources.now.since(primary.ok_reply_at);
     (primary.verdict == Verdict::Up && ms >= SILENT_MS_MIN).then_some(ms)
+}
+
+/// Formats hosts as `Sentinels on 10.0.0.1, 10.0.0.2 and 10.0.0.3`. Omits the ports, which are often unknown.
+fn sentinels_on(hosts: &BTreeSet<IpAddr>) -> String {
+    const NAMED_MAX: usize = 3;
+    let mut parts = Vec::from_iter(hosts.iter().take(NAMED_MAX).map(ToString::to_string));
+    if hosts.len() > NAMED_MAX {
+        parts.push(count((hosts.len() - NAMED_MAX) as u64, "more host"));
+    }
+    let last = parts.pop().unwrap_or_default();
+    if parts.is_empty() {
+        format!("a Sentinel on {last}")
+    } else {
+        format!("Sentinels on {} and {last}", parts.join(", "))
+    }
 }
 
 /// Formats who set an option, such as `, admin1, "INC-4711"`, if operator and reason are the same
@@ -491,11 +516,11 @@ fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
 fn unknown(groups: Vec<&GroupRow>) -> Option<Finding> {
     let reason = groups.first().map(|row| row.condition.reason.clone())?;
     let text = match groups.iter().all(|row| row.condition.reason == reason) {
-        true => format!("cannot be judged: {reason}"),
-        false => format!("cannot be judged: {SEE_GROUPS}"),
+        true => format!("state unknown: {reason}"),
+        false => format!("state unknown: {SEE_GROUPS}"),
     };
     of_groups("unknown", &groups, text, |number| {
-        format!("{} cannot be judged", count(number, "group"))
+        format!("{} in an unknown state", count_are(number, "group"))
     })
 }
 
@@ -511,26 +536,26 @@ fn hosts_down(sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
     };
     let since = format_duration(sources.now.since(all.down_since));
     let text = format!(
-        "{verb}down for {since}: {} instances; {}",
-        all.instances,
+        "{verb}down for {since}: {}; {}",
+        count(all.instances, "instance"),
         fate(&all, its)
     );
     let brief = |number| format!("{} down", count_are(number, "host"));
     finding("host-down", "host", down.iter().map(|(ip, _)| ip), text, brief)
 }
 
-/// Describes whether the primaries of down hosts were replaced.
+/// Describes whether the primaries of down hosts failed over.
 fn fate(host: &Host, its: &str) -> String {
     let within = format_duration(host.replaced_ms);
     match (host.replaced, host.lost) {
-        (0, 0) => "none was a primary".to_owned(),
-        (1, 0) => format!("{its} primary was replaced within {within}"),
-        (replaced, 0) => format!("{its} {replaced} primaries were replaced within {within}"),
-        (0, 1) => format!("{its} primary has not been replaced"),
-        (0, lost) => format!("{its} {lost} primaries have not been replaced"),
+        (0, 0) => "no primary was affected".to_owned(),
+        (1, 0) => format!("{its} primary failed over in {within}"),
+        (replaced, 0) => format!("{its} {replaced} primaries failed over in {within}"),
+        (0, 1) => format!("{its} primary has not failed over"),
+        (0, lost) => format!("{its} {lost} primaries have not failed over"),
         (replaced, lost) => {
             let all = replaced + lost;
-            format!("{replaced} of {its} {all} primaries were replaced within {within}, {lost} were not")
+            format!("{replaced} of {all} primaries failed over in {within}")
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Assesses a group's health: whether it has a primary and a replica eligible for promotion. Uses
 //! the planner's own functions.
 
+use cfgserver_model::text::shell;
 use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::Tally;
@@ -210,11 +211,12 @@ fn why_not_replaced(
             format!("it is a replica of {other}: monitor that instance instead")
         }
         Some(held) => held.to_string(),
-        None if sources.node.leader.is_none() => "there is no leader".to_owned(),
-        None => nodes::failover_obstacle(sources, group).unwrap_or_else(|| match group.outage {
-            None => "the quorum has not been reached yet".to_owned(),
-            Some(_) => "a replica is being selected".to_owned(),
-        }),
+        None if !sources.source().is_current() => "no failover is possible: there is no leader".to_owned(),
+        None => match (nodes::failover_obstacle(sources, group), &group.outage) {
+            (Some(why), _) => format!("no failover is possible: {why}"),
+            (None, None) => "waiting for a quorum of nodes to confirm it".to_owned(),
+            (None, Some(_)) => "a replica is being selected".to_owned(),
+        },
     }
 }
 
@@ -222,9 +224,9 @@ fn why_not_replaced(
 /// it.
 fn with_former_primary(sources: &StatusInput<'_>, group: &Group) -> Option<String> {
     let former = sources.state.former_primary(group)?;
-    let name = &group.name;
+    let arguments = shell::operand_with(&group.name, "--allow-old-data");
     Some(format!(
-        "{former} has the data from when the group was split: SENTINEL FAILOVER {name} ALLOW-OLD-DATA"
+        "{former} has the data from when the group was split: cfgserver failover {arguments}"
     ))
 }
 

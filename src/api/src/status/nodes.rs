@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::text::{count_are, count_have, count_with_verb, format_duration};
+use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration};
 use cfgserver_model::{CollectMap, Group, Node, NodeId, NodeRole, NodeWarnings};
 use cfgserver_protocol::{NodeStatus, PeerStatus};
 
@@ -71,7 +71,8 @@ pub(super) fn failover_obstacle(sources: &StatusInput<'_>, group: &Group) -> Opt
     if node.complaints.stuck_leader || node.peers.iter().any(is_stuck) {
         return Some("the leader is stuck".to_owned());
     }
-    (quorum as usize > voting(sources)).then(|| format!("its quorum of {quorum} exceeds the number of voting nodes"))
+    let voting = voting(sources) as u64;
+    (u64::from(quorum) > voting).then(|| format!("quorum {quorum} exceeds the {}", count(voting, "voting node")))
 }
 
 /// Reports the unprotected nodes if others are protected: any client can change the cluster through them.

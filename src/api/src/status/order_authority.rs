@@ -10,8 +10,8 @@ pub(super) fn only_watches(state: &State) -> Option<Finding> {
     standing.is_observe_only().then(|| Finding {
         kind: "only-watches".to_owned(),
         what: "this cluster".to_owned(),
-        text: format!("{standing}; to let it act: cfgserver changes resume"),
-        brief: "the cluster is only observing".to_owned(),
+        text: format!("{standing}. Activate it with: cfgserver maintenance resume"),
+        brief: "the cluster does not manage its instances".to_owned(),
         count: 1,
         names: Vec::new(),
     })

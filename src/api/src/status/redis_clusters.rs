@@ -40,7 +40,7 @@ pub struct RedisClusterRow {
     pub nodes_up: u64,
     /// Number of reachable nodes that agree with all others about slots and membership.
     pub nodes_agreeing: u64,
-    /// Whether the Redis Cluster has planned work, as listed by `cfgserver changes`.
+    /// Whether the Redis Cluster has planned work, as listed by `cfgserver maintenance`.
     pub changing: bool,
     /// The slot migration in progress, if any.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_maintenance::fleet::may_be_in_file;
-use cfgserver_model::{Address, Group, GroupName, Node, NodeId, OrderBy, settings};
+use cfgserver_model::text::count;
+use cfgserver_model::{Address, Group, GroupId, GroupName, Node, NodeId, OrderBy, PlannedWorkMode, settings};
 use cfgserver_protocol::JoinedRow;
 use cfgserver_state::{Regions, State, Zones};
 
 use super::drains::is_degraded_by_drain;
+use super::findings::finding;
 use super::gathered::{GroupScan, InstanceCounts};
 use super::hosts::{Host, Hosts};
 use super::lag::{self, ScannedReplica};
@@ -132,12 +134,20 @@ impl<'a> FleetSurvey<'a> {
         let away = regions.away();
         let regions = regions.rows(sources, in_regions.as_ref(), &nodes);
         others.splice(0..0, clusters.problems);
+        let changing = changing(state);
+        let mut waiting = waiting_work(sources, &changing);
+        // An operator has asked for a pause, but nobody may know that maintenance was never enabled.
+        others.extend(waiting.take_if(|_| state.header().planned_work == PlannedWorkMode::Off));
         let problems = found.problems(sources, &attention, &hosts, &nodes, others);
         let source = sources.source();
         let one_place = places.rows();
         let mut notes = found.notes(sources, &attention, &nodes);
         notes.extend(places::notes(&one_place));
         notes.extend(away);
+        notes.extend(waiting.map(|found| Finding {
+            brief: String::new(),
+            ..found
+        }));
         notes.extend(clusters.notes);
         let mut status = FleetStatus {
             health: match (source.is_current(), problems.is_empty()) {
@@ -163,7 +173,7 @@ impl<'a> FleetSurvey<'a> {
             replicas: Vec::new(),
             left_out: TruncatedRows::default(),
             joining: found.joining,
-            changing: changing(state),
+            changing: changing.len() as u64,
             since_apply: since_apply(sources),
             source,
         };
@@ -180,15 +190,26 @@ impl<'a> FleetSurvey<'a> {
     }
 }
 
-/// Counts the groups with pending planned work other than drains.
-fn changing(state: &State) -> u64 {
+/// Reports the groups whose changes wait because maintenance is disabled or paused.
+fn waiting_work(sources: &StatusInput<'_>, changing: &BTreeSet<GroupId>) -> Option<Finding> {
+    let state = sources.state;
+    let why = state.header().planned_work.blocker(sources.times.wall)?;
+    let names = changing.iter().filter_map(|id| Some(&state.group(*id)?.name));
+    let names = BTreeSet::from_iter(names);
+    let text = format!("changes are waiting: {why}");
+    let brief = |number| format!("changes to {} are waiting", count(number, "group"));
+    finding("maintenance-waiting", "group", names.iter(), text, brief)
+}
+
+/// Returns the groups with pending maintenance other than drains.
+fn changing(state: &State) -> BTreeSet<GroupId> {
     let members = state.memberships().filter(|(_, membership)| membership.is_active());
     let parting = state
         .splits()
         .filter_map(|(_, _, split)| state.group_named(split.from.as_str()));
     let groups = members.map(|(id, _)| *id).chain(parting.map(|group| group.id));
     let wishes = state.placement_goals().map(|(group, _)| group.id);
-    groups.chain(wishes).collect::<BTreeSet<_>>().len() as u64
+    groups.chain(wishes).collect()
 }
 
 /// Truncates `rows` and returns the number removed.

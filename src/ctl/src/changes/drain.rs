@@ -47,7 +47,10 @@ pub fn drain(
         ];
         words.extend(flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word));
         words.extend(options.ignore_proxy.iter().flat_map(|proxy| ["IGNORE-PROXY", proxy]));
-        let plan: DrainPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        let mut plan: DrainPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        if !options.check {
+            plan.refuse_if_on_hold();
+        }
         if options.json {
             say(&format!("{}\n", serde_json::to_string(&plan)?));
         }
@@ -96,13 +99,9 @@ async fn wait_until_ready(
             .fold(pause_ms, DurationMs::max);
         let left: u64 = rows.iter().map(|row| row.left).sum();
         let time = time(clock.wall());
-        let moved = format!(
-            "{} of {}",
-            plan.moves.saturating_sub(left),
-            count(plan.moves, "primary")
-        );
+        let moved = moved_primaries(plan.moves.saturating_sub(left), plan.moves);
         if left > 0 && left < plan.moves && shown != Some(left) {
-            bar.around(|| say(&format!("{time}  {moved} moved\n")));
+            bar.around(|| say(&format!("{time}  {moved}\n")));
             shown = Some(left);
         }
         bar.show((left > 0).then(|| Progress {
@@ -121,14 +120,15 @@ async fn wait_until_ready(
                     )
                 };
                 let proxies = unless_zero(plan.proxies, follow);
-                say(&format!("{time}  {moved} moved{pause}{proxies}\n"));
+                say(&format!("{time}  {moved}{pause}{proxies}\n"));
             }
             let end = rows
                 .first()
                 .map(|row| until(row.until_ms, clock.wall()))
                 .unwrap_or_default();
-            say(&format!(
-                "{time}  {hosts} can be rebooted, {end}. The drain ends when its instances are back in sync.\n"
+            nodes.print(&format!(
+                "{time}  {hosts} can be rebooted, {end}.{}\n",
+                how_it_ends(plan)
             ));
             return Ok(EXIT_OK);
         }
@@ -144,7 +144,7 @@ async fn wait_until_ready(
                 nodes.print_error(&format!("cfgserver: blocked: {why}"));
             }
             nodes.print_error(&format!(
-                "{hosts} must not be rebooted yet. The drain continues in the background: cfgserver changes --watch"
+                "{hosts} must not be rebooted yet. The drain continues in the background: cfgserver maintenance --watch"
             ));
             if held.iter().any(|row| row.waits_for_proxy()) {
                 complain!("To continue without waiting for a proxy, repeat the command with --ignore-proxy ADDRESS");
@@ -155,6 +155,33 @@ async fn wait_until_ready(
             return Ok(EXIT_PENDING);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Says what ends the drain of each host.
+fn how_it_ends(plan: &DrainPlan) -> String {
+    let mut text = String::new();
+    if plan.instances > 0 {
+        text.push_str(" The drain ends when its instances are back in sync.");
+    }
+    // Older nodes do not list the hosts without instances.
+    let bare = if plan.instances == 0 {
+        &plan.hosts
+    } else {
+        &plan.hosts_without_instances
+    };
+    for host in bare {
+        text.push_str(&format!("\nAfter the reboot, run: cfgserver undrain {host}"));
+    }
+    text
+}
+
+/// Formats progress as `moved 2 of 5 primaries`, or as `moved 5 primaries` at the end.
+pub(super) fn moved_primaries(moved: u64, all: u64) -> String {
+    if moved == all {
+        format!("moved {}", count(all, "primary"))
+    } else {
+        format!("moved {moved} of {}", count(all, "primary"))
     }
 }
 
@@ -211,4 +238,24 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_without_instances_needs_undrain() {
+        let mut plan = DrainPlan {
+            hosts: vec!["10.0.0.3".to_owned()],
+            ..DrainPlan::default()
+        };
+        assert_eq!(plan.summary(), ["10.0.0.3: no Redis instances"]);
+        assert_eq!(
+            how_it_ends(&plan),
+            "\nAfter the reboot, run: cfgserver undrain 10.0.0.3"
+        );
+        plan.instances = 2;
+        assert!(!how_it_ends(&plan).contains("undrain"));
+    }
 }

@@ -3,7 +3,7 @@
 use cfgserver_model::{DurationMs, parse_duration};
 use clap::Args;
 
-/// The action requested with `cfgserver changes`.
+/// The action requested with `cfgserver maintenance`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangesAction {
     /// Show the remaining planned work.
@@ -22,7 +22,7 @@ pub enum ChangesAction {
     Cancel(String),
 }
 
-/// The output mode of `cfgserver changes`.
+/// The output mode of `cfgserver maintenance`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangesOutput {
     /// Print once, as human-readable text.

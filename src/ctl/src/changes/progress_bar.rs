@@ -1,7 +1,34 @@
-//! A progress bar with rate and time left, drawn on standard error if that is a terminal.
+//! A progress bar with rate and time left, and a spinner, drawn on standard error if that is a
+//! terminal.
+
+use std::pin::pin;
+use std::time::Duration;
 
 use cfgserver_maintenance::planned_work::{DrainPhase, PlannedStatus, SplitPhase};
 use indicatif::{ProgressBar, ProgressStyle};
+
+/// How long a request may take before the spinner appears.
+const SPINNER_DELAY: Duration = Duration::from_secs(2);
+const SPINNER_INTERVAL: Duration = Duration::from_millis(120);
+
+/// Awaits `work`. If that takes long, shows a spinner with `what` and the elapsed time.
+pub(crate) async fn with_spinner<T>(what: &'static str, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    if let Ok(done) = tokio::time::timeout(SPINNER_DELAY, &mut work).await {
+        return done;
+    }
+    let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
+    let spinner = ProgressBar::new_spinner().with_style(style.tick_chars("-\\|/ "));
+    let spinner = spinner.with_message(what).with_elapsed(SPINNER_DELAY);
+    loop {
+        spinner.tick();
+        if let Ok(done) = tokio::time::timeout(SPINNER_INTERVAL, &mut work).await {
+            spinner.finish_and_clear();
+            return done;
+        }
+    }
+}
 
 /// What a bar counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{confirm_with, say, say_document};
 use cfgserver_io::clock::Clock;
-use cfgserver_maintenance::planned_work::PlannedRow;
+use cfgserver_maintenance::planned_work::{PlannedRow, on_hold_line};
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, DurationMs, MigrationRate, Slots};
 use cfgserver_redis_cluster::ClusterPlan;
@@ -355,10 +355,13 @@ struct ClusterOperation<'a> {
 impl ClusterOperation<'_> {
     async fn run(&self, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
         let (words, json) = ([&["CFG", "REDIS-CLUSTER"], &self.args[..]].concat(), self.asking.json);
-        let plan: ClusterPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        let mut plan: ClusterPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        plan.refused.extend(plan.on_hold.take_if(|_| !self.asking.check));
+        plan.changes &= plan.refused.is_empty();
         say_document(json, &plan, || {
             plan.lines
                 .iter()
+                .chain(&on_hold_line(plan.on_hold.as_deref()))
                 .map(|line| nodes.with_node_options(line) + "\n")
                 .collect()
         })?;
@@ -393,7 +396,7 @@ impl ClusterOperation<'_> {
                         .iter()
                         .for_each(|why| nodes.print_error(&format!("cfgserver: blocked: {why}")));
                     nodes.print_error(&format!(
-                        "The operation continues in the background. To cancel it: cfgserver changes cancel {}",
+                        "The operation continues in the background. To cancel it: cfgserver maintenance cancel {}",
                         shell::operand(name)
                     ));
                     return Ok(EXIT_PENDING);

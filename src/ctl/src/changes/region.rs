@@ -15,6 +15,7 @@ use cfgserver_model::DurationMs;
 use cfgserver_model::text::{count, shell};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
+use super::drain::moved_primaries;
 use super::run::{
     CommandRefused, NeedsOption, POLL_INTERVAL, is_confirmed, remaining_work_with_retry, report_refusal, run_command,
     send_change, send_command,
@@ -52,7 +53,8 @@ fn move_primaries(
         words.extend(options.pool.iter().flat_map(|pool| ["POOL", pool]));
         words.extend(options.group.iter().flat_map(|group| ["GROUP", group]));
         words.extend(options.partly.then_some("PARTLY"));
-        let plan: SwitchPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        let mut plan: SwitchPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        plan.refused.extend(plan.on_hold.take_if(|_| !options.check));
         if !plan.refused.is_empty() && !options.json {
             return Ok(report_refusal(nodes, &plan.refused.join("\n")));
         }
@@ -99,18 +101,19 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
         };
         let words = ["CFG", "REGION", "TAKEOVER", &options.to, "LOST", &lost];
         let lacks_leader = |CommandRefused(why): &CommandRefused| ErrorReplyKind::of(why) == ErrorReplyKind::NoLeader;
-        let plan: TakeoverPlan = match send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await {
+        let mut plan: TakeoverPlan = match send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await {
             Err(error) if error.downcast_ref().is_some_and(lacks_leader) => {
                 let code = report_refusal(nodes, &error.to_string());
                 nodes.print_error(&format!(
                     "If most nodes are permanently lost: run cfgserver recover on one node in {}, start that node, run \
-                     cfgserver changes resume, and repeat this command.",
+                     cfgserver maintenance resume, and repeat this command.",
                     options.to
                 ));
                 return Ok(code);
             }
             plan => plan?,
         };
+        plan.refused.extend(plan.on_hold.take_if(|_| !options.check));
         if !plan.refused.is_empty() && !options.json {
             return Ok(report_refusal(nodes, &plan.refused.join("\n")));
         }
@@ -208,7 +211,8 @@ pub fn balance(options: &BalanceOptions, operator: &Operator, nodes: &ClusterCli
         if options.cancel {
             return cancel(operator, nodes).await;
         }
-        let plan: BalancePlan = send_change(operator, nodes, &["CFG", "BALANCE", "CHECK"]).await?;
+        let mut plan: BalancePlan = send_change(operator, nodes, &["CFG", "BALANCE", "CHECK"]).await?;
+        plan.refused.extend(plan.on_hold.take_if(|_| !options.check));
         say_document(options.json, &plan, || {
             nodes.with_node_options(&(plan.summary().join("\n") + "\n"))
         })?;
@@ -257,7 +261,7 @@ pub(super) async fn wait_until_moved(nodes: &ClusterClient, json: bool, all: u64
         if left < shown && !json {
             let (_, time) = clock.wall().date_and_time();
             let moved = all.saturating_sub(left);
-            say(&format!("{time}  {moved} of {} moved\n", count(all, "primary")));
+            say(&format!("{time}  {}\n", moved_primaries(moved, all)));
             shown = left;
         }
         match status.balance {
@@ -273,7 +277,7 @@ fn held(nodes: &ClusterClient, row: &BalanceRow) -> u8 {
         nodes.print_error(&format!("cfgserver: blocked: {why}"));
     }
     nodes.print_error(
-        "The operation continues in the background: cfgserver changes --watch\nTo cancel the remaining moves: cfgserver \
+        "The operation continues in the background: cfgserver maintenance --watch\nTo cancel the remaining moves: cfgserver \
          balance --cancel",
     );
     EXIT_PENDING

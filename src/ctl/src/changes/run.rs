@@ -1,4 +1,4 @@
-//! Runs `cfgserver changes` and `forget-proxy`, and provides the request, confirmation and progress
+//! Runs `cfgserver maintenance` and `forget-proxy`, and provides the request, confirmation and progress
 //! helpers that the planned-work subcommands share.
 
 use std::io::{self, IsTerminal};
@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use super::progress_bar::{Progress, WorkBar};
 use super::{ChangesAction, ChangesOutput, ForgetProxyOptions};
 
-/// Polling interval of `changes --watch`.
+/// Polling interval of `maintenance --watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polling interval while a command waits for its work to finish.
@@ -29,7 +29,7 @@ const UNREACHABLE_TIMEOUT_MS: DurationMs = 30_000;
 /// Error: the command was refused, for the given reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct CommandRefused(pub(super) String);
+pub(crate) struct CommandRefused(pub(crate) String);
 
 /// Error: an option such as `--yes` is required because there is no terminal to prompt on.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +38,7 @@ pub(super) struct NeedsOption(pub(super) String);
 
 /// Runs an async command to completion and returns its exit code. Prints refusals and missing
 /// options, and maps them to exit codes.
-pub(super) fn run_command(
+pub(crate) fn run_command(
     nodes: &ClusterClient,
     command: impl Future<Output = anyhow::Result<u8>>,
 ) -> anyhow::Result<u8> {
@@ -52,7 +52,7 @@ pub(super) fn run_command(
     })
 }
 
-/// Runs `cfgserver changes`: shows, pauses, resumes or cancels planned work. Returns the exit code.
+/// Runs `cfgserver maintenance`: shows, pauses, resumes or cancels planned work. Returns the exit code.
 pub fn run(wanted: &ChangesAction, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         if *wanted == ChangesAction::Resume && !may_act(nodes).await? {
@@ -66,7 +66,14 @@ pub fn run(wanted: &ChangesAction, operator: &Operator, nodes: &ClusterClient) -
             ChangesAction::Pause(None) => &["PAUSE"],
             ChangesAction::Pause(Some(ms)) => &["PAUSE", "FOR", &ms.div_ceil(1_000).to_string()],
         };
-        send_command(operator, nodes, &[&["CFG", "CHANGES"], words].concat()).await
+        let reply = nodes
+            .send_change(operator, &[&["CFG", "CHANGES"], words].concat())
+            .await?;
+        reply.map_err(|refusal| match (ErrorReplyKind::of(&refusal), words) {
+            (ErrorReplyKind::NoSuchGroup, [_, group]) => CommandRefused(format!("there is no group '{group}'")),
+            _ => CommandRefused(refusal),
+        })?;
+        Ok(EXIT_OK)
     })
 }
 
@@ -112,7 +119,7 @@ pub(super) async fn send_change<T: DeserializeOwned>(
 
 /// Whether the operator confirms, by `--yes` or at a prompt. Fails if there is neither `--yes` nor
 /// a terminal.
-pub(super) fn is_confirmed(yes: bool, command: &str, question: &str) -> anyhow::Result<bool> {
+pub(crate) fn is_confirmed(yes: bool, command: &str, question: &str) -> anyhow::Result<bool> {
     if !yes && !io::stdin().is_terminal() {
         bail!(NeedsOption(format!("{command} needs --yes")));
     }
@@ -172,7 +179,13 @@ async fn show(nodes: &ClusterClient, group: Option<&str>, printing: ChangesOutpu
         let status = match reply? {
             Ok(status) => status,
             Err(refusal) => {
-                nodes.print_error(&format!("cfgserver: {refusal}"));
+                let why = match (ErrorReplyKind::of(&refusal), group) {
+                    (ErrorReplyKind::NoSuchGroup, Some(word)) => {
+                        format!("there is no group '{word}': expected pause, resume, cancel or the name of a group")
+                    }
+                    _ => refusal,
+                };
+                nodes.print_error(&format!("cfgserver: {why}"));
                 return Ok(EXIT_FAILED);
             }
         };

@@ -45,7 +45,7 @@ pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClien
                     Some(RolloutStage::Stopped { .. }) => return Ok(EXIT_PENDING),
                     Some(_) if report.paused => {
                         nodes.print_error(
-                            "cfgserver: maintenance is paused, so the rollout is on hold: cfgserver changes resume",
+                            "cfgserver: maintenance is paused, so the rollout is on hold: cfgserver maintenance resume",
                         );
                         return Ok(EXIT_PENDING);
                     }

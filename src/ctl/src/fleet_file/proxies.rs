@@ -172,8 +172,12 @@ impl<'a> Importer<'a> {
             servers.push(self.server(name, server, &addresses)?);
         }
         self.note_password(name, pool, &servers);
-        let ejects = pool.auto_eject_warning().map(|remark| format!("{place} {remark}"));
-        self.imported.notes.extend(ejects);
+        if pool.auto_eject_warning().is_some() {
+            self.imported.notes.push(format!(
+                "{place} has auto_eject_hosts, which remaps keys when a server fails: the agent turns it off; \
+                 a proxy without an agent needs it set to false"
+            ));
+        }
         let mut config = PoolConfig::new(rules, servers);
         config.reads.read_replicas = reads;
         config.check().map_err(|fault| fault.to_string())?;

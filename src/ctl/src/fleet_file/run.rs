@@ -32,7 +32,7 @@ use super::{
     ApplyOptions, ParsedFleet, PlanDetail, PlanOptions, SourceFile, parse, show_changes, show_mode_differences,
     show_plan, show_refusal, to_toml,
 };
-use crate::changes::{ProgressPrinter, wait_for_shape, wait_until_joined};
+use crate::changes::{ProgressPrinter, wait_for_shape, wait_until_joined, with_spinner};
 
 /// Interval at which `apply` polls its progress.
 pub(super) const APPLY_POLL_INTERVAL_MS: DurationMs = 500;
@@ -150,7 +150,7 @@ fn is_complete(plan: &FleetPlan) -> bool {
 
 /// Fetches the plan for a request. With `--allow-revert`, drops the refusal of a superseded file.
 async fn plan_for(node: &mut NodeClient, request: &FleetRequest, options: &PlanOptions) -> anyhow::Result<FleetPlan> {
-    let mut plan = node.plan(request).await?;
+    let mut plan = with_spinner("computing the plan", node.plan(request)).await?;
     plan.refused
         .retain(|refusal| !(options.allow_revert && is_reverting(refusal)));
     Ok(plan)
@@ -172,7 +172,7 @@ pub fn plan(options: &PlanOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
         let Some(parsed) = read_fleet(&read_sources(&options.files)?) else {
             return Ok(EXIT_FAILED);
         };
-        let mut node = NodeClient::connect_any(nodes).await?;
+        let mut node = with_spinner("connecting", NodeClient::connect_any(nodes)).await?;
         let plan = plan_for(&mut node, &request(options, &parsed), options).await?;
         if options.json {
             say(&format!("{}\n", serde_json::to_string(&plan)?));
@@ -203,7 +203,7 @@ pub fn apply(
         let Some(parsed) = read_fleet(&read_sources(&options.files)?) else {
             return Ok(EXIT_FAILED);
         };
-        let mut node = NodeClient::connect_any(nodes).await?;
+        let mut node = with_spinner("connecting", NodeClient::connect_any(nodes)).await?;
         let mut request = request(options, &parsed);
         request.soak_ms = own.soak;
         let plan = plan_for(&mut node, &request, options).await?;
@@ -229,7 +229,7 @@ pub fn apply(
         // Pin the revision, so that exactly the plan that was shown is applied.
         request.revision = Some(options.revision.unwrap_or(plan.revision));
         operator.identify(&mut node.link, FLEET_TIMEOUT).await;
-        let mut applied = match node.send("APPLY", &request).await {
+        let mut applied = match with_spinner("applying", node.send("APPLY", &request)).await {
             Ok(Ok(applied)) => applied,
             Ok(Err(refusal)) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::OutcomeUnknown => {
                 bail!(unknown(&options.file_args()))
@@ -483,7 +483,7 @@ impl FleetRequests for NodeClient {
                                 .and_then(|row| row.waits.first());
                             let why = waits.map_or_else(String::new, |why| format!("{why}: "));
                             nodes.print_error(&format!(
-                                "cfgserver: {group}: {instance} {what}: {why}cfgserver changes {}",
+                                "cfgserver: {group}: {instance} {what}: {why}cfgserver maintenance {}",
                                 shell::operand(group)
                             ));
                         }
@@ -491,7 +491,7 @@ impl FleetRequests for NodeClient {
                         for split in splits.filter(|split| parts && !split.waits.is_empty()) {
                             let (group, why) = (&split.group, &split.waits[0]);
                             nodes.print_error(&format!(
-                                "cfgserver: {group}: waiting: {why}: cfgserver changes {}",
+                                "cfgserver: {group}: waiting: {why}: cfgserver maintenance {}",
                                 shell::operand(group)
                             ));
                         }

@@ -165,7 +165,7 @@ pub(super) fn from_text(row: &SettingSpec, value: &str) -> Result<Setting, Strin
             chosen.1.clone()
         }
         SettingValueKind::Renamed | SettingValueKind::Program { .. } | SettingValueKind::Automatic => {
-            return Err("cannot be set in a fleet file: use SENTINEL SET group ...".to_owned());
+            return Err("cannot be set in a fleet file: use cfgserver group set GROUP KEY=VALUE".to_owned());
         }
     })
 }

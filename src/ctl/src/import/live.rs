@@ -48,7 +48,7 @@ impl SentinelGroup {
         untold.extend(hidden.map(|row| row.name));
         notes.push(format!(
             "{} cannot be read from a live Sentinel: if the group uses them, import the Sentinel's file, or set them \
-             afterwards (SENTINEL SET; --auth-pass-file for the password)",
+             afterwards (cfgserver group set; --auth-pass-file for the password)",
             listed(&untold)
         ));
         for row in of_kind(SentinelRepresentation::Text) {

@@ -19,6 +19,7 @@ use cfgserver_model::settings::{MODE, mode_name};
 use cfgserver_model::{DurationMs, GroupMode};
 use cfgserver_protocol::BESIDE_SENTINELS;
 use cfgserver_redis::{Link, RedisReply, request};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
 use super::{ImportJob, ImportOrigin, RemoteServer, UserImportPolicy, sentinel_files, tls_only, watching};
 use crate::import::{
@@ -32,8 +33,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a starting node to know its cluster.
 const READY_TIMEOUT_MS: DurationMs = 10_000;
 const READY_POLL_INTERVAL_MS: DurationMs = 100;
-const BEHIND_TLS: &str = "its primary accepts only TLS, but the source lacks tls-replication yes: add the group manually (CFG \
-    MONITOR ... tls yes)";
+const BEHIND_TLS: &str = "its primary accepts only TLS, but the source lacks tls-replication yes: add it with \
+    cfgserver group add NAME HOST:PORT --set tls=yes";
 /// Maximum number of refusals repeated on stderr. The printed plan lists all of them.
 const REFUSALS_SHOWN: usize = 20;
 /// Number of groups per pipelined batch of queries to a Sentinel.
@@ -161,8 +162,9 @@ fn finish(failed: usize, again: &ImportPlan) -> anyhow::Result<u8> {
         say("Done.\n");
         return Ok(EXIT_OK);
     }
+    let first = if failed > 0 { "fix the errors above, then " } else { "" };
     say(&format!(
-        "The import is incomplete ({}): run the command again.\n",
+        "The import is incomplete ({}): {first}run the command again.\n",
         again.summary()
     ));
     Ok(EXIT_FAILED)
@@ -287,6 +289,11 @@ impl ImportRequests for NodeClient {
         for group in plan.groups.iter().filter(|group| group.change != ImportChange::Nothing) {
             match self.do_one(group, insists).await? {
                 None => say(&format!("{}: done\n", group.name)),
+                Some(refusal) if ErrorReplyKind::of(&refusal).requires_auth() => bail!(
+                    "{}: remote changes need a user. Run this on the host of {}, or pass --node-user and --node-password-file",
+                    group.name,
+                    self.address
+                ),
                 Some(refusal) => {
                     failed += 1;
                     complain!("cfgserver: {}: {}", group.name, group.explain(&refusal));

@@ -2,6 +2,7 @@
 //!
 //! Parsing is in `conf`.
 
+use cfgserver_model::text::count_are;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,10 @@ pub(super) fn checked(conf: SentinelConf, path: &Path) -> anyhow::Result<ImportS
         let lines = faults.iter().take(FAULTS_SHOWN).map(|fault| fault.in_file(&shown));
         let mut lines: Vec<String> = lines.collect();
         if faults.len() > FAULTS_SHOWN {
-            lines.push(format!("{} more lines are refused", faults.len() - FAULTS_SHOWN));
+            lines.push(format!(
+                "{} refused",
+                count_are((faults.len() - FAULTS_SHOWN) as u64, "more line")
+            ));
         }
         anyhow::anyhow!(lines.join("\ncfgserver: "))
     })

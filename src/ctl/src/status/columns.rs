@@ -4,10 +4,11 @@ use cfgserver_api::status::{MemoryUse, SnapshotOrigin};
 use cfgserver_model::text::{data_size, format_duration, format_size_progress};
 use cfgserver_model::{DurationMs, Timestamp};
 
+use super::screen::{self, GAP, WRAPPED_WIDTH_MIN};
 use crate::fleet_file::PlanDetail;
 
-/// The column at which the timestamp starts in the header line.
-const TIME_COLUMN: usize = 75;
+/// The column at which the timestamp starts in the header, so that it ends within 80 columns.
+const TIME_COLUMN: usize = 56;
 
 /// The alignment of text within a table column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,25 +38,14 @@ pub(crate) fn table<Row>(
         PlanDetail::Short => rows_max.min(rows.len()),
         PlanDetail::Full => rows.len(),
     };
-    let mut lines = vec![String::new(); shown + 1];
-    for (heading, side, cell) in columns {
+    let filled = columns.iter().filter_map(|(heading, align, cell)| {
         let cells: Vec<String> = rows[..shown].iter().map(cell).collect();
-        if cells.iter().all(String::is_empty) {
-            continue;
-        }
-        let cells: Vec<String> = std::iter::once((*heading).to_owned()).chain(cells).collect();
-        let width = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
-        for (line, cell) in lines.iter_mut().zip(cells) {
-            if !line.is_empty() {
-                line.push_str("  ");
-            }
-            line.push_str(&match side {
-                ColumnAlign::Left => format!("{cell:<width$}"),
-                ColumnAlign::Right => format!("{cell:>width$}"),
-            });
-        }
-    }
-    let mut text: String = lines.iter().map(|line| format!("{}\n", line.trim_end())).collect();
+        let is_empty = cells.iter().all(String::is_empty);
+        (!is_empty).then(|| FilledColumn::new(heading, *align, cells))
+    });
+    let filled: Vec<FilledColumn> = filled.collect();
+    let parts = split_to_fit(&filled, screen::table_width());
+    let mut text = Vec::from_iter(parts.iter().map(|part| lay_out(part, shown + 1))).join("\n");
     let rest = (rows.len() - shown) as u64;
     if rest > 0 {
         text.push_str(&format!("and {} more ({more})\n", rest + left_out));
@@ -65,11 +55,69 @@ pub(crate) fn table<Row>(
     text
 }
 
-/// Formats the header line: the title, and the time of the status snapshot.
-pub(super) fn head(left: &str, time: Timestamp) -> String {
+/// A column's heading and cells, as text.
+struct FilledColumn {
+    align: ColumnAlign,
+    cells: Vec<String>,
+    width: usize,
+}
+
+impl FilledColumn {
+    fn new(heading: &str, align: ColumnAlign, mut cells: Vec<String>) -> Self {
+        cells.insert(0, heading.to_owned());
+        let width = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
+        Self { align, cells, width }
+    }
+}
+
+/// Distributes the columns over as many tables as `width` requires. Every table repeats the columns
+/// that identify a row: those up to the first left-aligned one.
+fn split_to_fit(columns: &[FilledColumn], width: usize) -> Vec<Vec<&FilledColumn>> {
+    let named = columns.iter().position(|column| column.align == ColumnAlign::Left);
+    let (keys, others) = columns.split_at(named.map_or(0, |at| at + 1));
+    let mut parts = Vec::new();
+    let mut part = Vec::from_iter(keys);
+    for (index, column) in others.iter().enumerate() {
+        let start: usize = part.iter().map(|column| column.width + GAP.len()).sum();
+        // The screen wraps the text in a last column.
+        let can_wrap = index + 1 == others.len() && column.align == ColumnAlign::Left;
+        let needed = if can_wrap {
+            column.width.min(WRAPPED_WIDTH_MIN)
+        } else {
+            column.width
+        };
+        if start + needed > width && part.len() > keys.len() {
+            parts.push(std::mem::replace(&mut part, Vec::from_iter(keys)));
+        }
+        part.push(column);
+    }
+    parts.push(part);
+    parts
+}
+
+fn lay_out(columns: &[&FilledColumn], lines: usize) -> String {
+    let line = |index: usize| {
+        let cells = columns.iter().map(|FilledColumn { align, cells, width }| match align {
+            ColumnAlign::Left => format!("{:<width$}", cells[index]),
+            ColumnAlign::Right => format!("{:>width$}", cells[index]),
+        });
+        format!("{}\n", Vec::from_iter(cells).join(GAP).trim_end())
+    };
+    (0..lines).map(line).collect()
+}
+
+/// Formats the header: the title, the details, and the time of the snapshot on the first line with room.
+pub(super) fn head(title: &str, details: &str, time: Timestamp) -> String {
     let (date, time) = time.date_and_time();
-    let width = TIME_COLUMN - 2;
-    format!("{left:<width$}  {date} {time} UTC\n")
+    let width = TIME_COLUMN - GAP.len();
+    let with_time = |text: &str| format!("{text:<width$}{GAP}{date} {time} UTC");
+    if title.chars().count() <= width {
+        format!("{}\n{details}\n", with_time(title))
+    } else if details.chars().count() <= width {
+        format!("{title}\n{}\n", with_time(details))
+    } else {
+        format!("{title}\n{details}\n{}\n", with_time(""))
+    }
 }
 
 /// Describes how long there has been no leader, and how old the node's data is.

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use cfgserver_api::status::{ConfirmedWrites, GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
-use cfgserver_model::text::format_duration;
+use cfgserver_model::text::{format_duration, shell};
 
 use super::columns::{Column, ColumnAlign, head, lag, memory, table, without_leader};
 use super::show::health_label;
@@ -11,10 +11,6 @@ use crate::fleet_file::PlanDetail;
 
 /// Formats a group's status, including the `explained` lines from `CFG EXPLAIN`.
 pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
-    let mut text = head(&headline(status), status.source.time_ms);
-    if !status.source.is_current() {
-        _ = writeln!(text, "{}", without_leader(&status.source));
-    }
     let servers: Vec<String> = status
         .servers
         .iter()
@@ -25,7 +21,12 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
     } else {
         servers.join(", ")
     };
-    _ = writeln!(text, "revision {}, {servers}\n", status.source.revision);
+    let details = format!("revision {}, {servers}", status.source.revision);
+    let mut text = head(&headline(status), &details, status.source.time_ms);
+    if !status.source.is_current() {
+        _ = writeln!(text, "{}", without_leader(&status.source));
+    }
+    text.push('\n');
     if status.condition.health != GroupHealth::Ok {
         for reason in &status.refuses_writes {
             _ = writeln!(text, "!  refuses writes: {reason}");
@@ -151,14 +152,14 @@ fn cut_off(status: &GroupStatus) -> String {
     };
     match status.isolated_primary {
         IsolatedPrimary::TakesWrites => format!(
-            "  min-replicas-to-write is not set. Clients that still reach the old primary keep writing to it, and lose all\n  \
+            "  min-replicas-to-write is not set. Clients that still reach the old primary keep writing to it, and lose all \
              of these writes when a replica is promoted. {next}\n  To stop it first, and to keep every write that WAIT 1 has confirmed:\n\n      \
-             SENTINEL SET {} confirming-replicas 1\n\n  \
+             cfgserver group set {} confirming-replicas=1\n\n  \
              The trade-off: a failover takes up to 5 s longer, and waits for replicas that are missing.\n",
-            status.name
+            shell::operand(&status.name)
         ),
         IsolatedPrimary::RefusesWrites => format!(
-            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds, unless enough\n  \
+            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds, unless enough \
              replicas are isolated with it. What it accepts is lost, even if WAIT has confirmed it. {next}\n"
         ),
         IsolatedPrimary::Unknown => {

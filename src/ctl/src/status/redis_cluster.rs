@@ -23,7 +23,6 @@ pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: PlanDetail
         Health::Degraded => format!("DEGRADED: {}", briefs.join(", ")),
         Health::Unknown => "UNKNOWN: its nodes have not been queried yet".to_owned(),
     };
-    let mut text = head(&format!("redis cluster {} {health}", row.name), status.source.time_ms);
     let agree = format!("{} of {} agree", row.nodes_agreeing, count(row.nodes, "node"));
     let facts = [
         row.releases.join(", "),
@@ -32,7 +31,12 @@ pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: PlanDetail
         served(row) + " served",
         agree,
     ];
-    text += &(Vec::from_iter(facts.into_iter().filter(|fact| !fact.is_empty())).join(", ") + "\n");
+    let facts = Vec::from_iter(facts.into_iter().filter(|fact| !fact.is_empty())).join(", ");
+    let mut text = head(
+        &format!("redis cluster {} {health}", row.name),
+        &facts,
+        status.source.time_ms,
+    );
     if !status.source.is_current() {
         text += &format!("its nodes are not reconfigured: {}\n", without_leader(&status.source));
     }

@@ -8,23 +8,27 @@ use cfgserver_api::status::{Document, FleetStatus, GroupHealth, GroupList, Healt
 use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING, NodeClient, block_on, parse_document};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::replies::{Fields, list};
-use cfgserver_client::terminal::say_document;
-use cfgserver_io::complain;
+use cfgserver_client::terminal::say;
+use cfgserver_io::{complain, output};
 use cfgserver_maintenance::planned_work::UnusedRow;
 use cfgserver_model::HostPort;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::lists::show_list;
 use super::names::{filter_status, on_host, resolve, unknown};
 use super::redis_cluster::show_redis_cluster;
+use super::screen::{CLEAR, Screen, sanitized};
 use super::{StatusOptions, StatusView, show, show_group};
 use crate::changes::remaining_work;
 use crate::fleet_file::PlanDetail;
 
+/// Pause between the queries of `--watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for the other nodes once one has replied, and for leader-only data. Short, because the
 /// leader may just have died.
@@ -37,24 +41,91 @@ struct NoSuchGroup;
 
 const NOTHING_UNUSED: &str = "No unused instances.\n";
 
+/// The output of one query, collected so that `--watch` can replace the screen at once.
+struct Frame {
+    screen: Option<Screen>,
+    text: String,
+    /// Messages for standard error.
+    warnings: Vec<String>,
+}
+
+impl Frame {
+    /// Sets the output to a document, as JSON or as text.
+    fn set(&mut self, json: bool, document: &impl Serialize, text: impl FnOnce() -> String) -> anyhow::Result<()> {
+        self.text = match (json, self.screen) {
+            (true, _) => sanitized(&serde_json::to_string(document)?) + "\n",
+            (false, Some(screen)) => screen.render(text),
+            (false, None) => sanitized(&text()),
+        };
+        Ok(())
+    }
+
+    fn print(&self) {
+        self.warnings
+            .iter()
+            .for_each(|warning| complain!("cfgserver: {warning}"));
+        say(&self.text);
+    }
+
+    /// Replaces the contents of the terminal. Includes the warnings, which it would otherwise erase.
+    fn redraw(&self, screen: Screen) {
+        let warnings = screen.render(|| self.warnings.iter().map(|warning| format!("{warning}\n")).collect());
+        say(&format!("{CLEAR}{}", screen.first_page(&(warnings + &self.text))));
+    }
+}
+
 /// Runs `cfgserver status`. Returns the exit code.
 pub fn run(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     block_on(async {
-        match options.about.as_ref().unwrap_or(&StatusView::Overview) {
-            StatusView::Unused => unused(options, nodes).await,
-            StatusView::Group(name) => match one_group(options, nodes, name).await {
-                Err(fault) if fault.is::<NoSuchGroup>() => another_thing(options, nodes, name).await,
-                shown => shown,
-            },
-            about => fleet(options, nodes, about).await,
+        let (mut frame, code) = query(options, nodes).await;
+        // A first query that fails also ends `--watch`: the name or the address is probably mistyped.
+        if !options.watch || code.is_err() {
+            frame.print();
+            return code;
+        }
+        loop {
+            match frame.screen.filter(|_| !options.json) {
+                Some(screen) => frame.redraw(screen),
+                None if options.json => frame.print(),
+                None => {
+                    frame.print();
+                    say("\n");
+                }
+            }
+            if output::is_closed() {
+                return code;
+            }
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            let (next, outcome) = query(options, nodes).await;
+            frame = next;
+            frame.warnings.extend(outcome.err().map(|error| format!("{error:#}")));
         }
     })
 }
 
+/// Queries the nodes once. Returns the output and the exit code.
+async fn query(options: &StatusOptions, nodes: &ClusterClient) -> (Frame, anyhow::Result<u8>) {
+    let mut frame = Frame {
+        screen: Screen::of_stdout(),
+        text: String::new(),
+        warnings: Vec::new(),
+    };
+    let code = match options.about.as_ref().unwrap_or(&StatusView::Overview) {
+        StatusView::Unused => unused(options, nodes, &mut frame).await,
+        StatusView::Group(name) => match one_group(options, nodes, &mut frame, name).await {
+            Err(fault) if fault.is::<NoSuchGroup>() => another_thing(options, nodes, &mut frame, name).await,
+            shown => shown,
+        },
+        StatusView::Groups => another_thing(options, nodes, &mut frame, "groups").await,
+        about => fleet(options, nodes, &mut frame, about).await,
+    };
+    (frame, code)
+}
+
 /// Lists the instances that have left their groups. Stopping them is up to their owners.
-async fn unused(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
+async fn unused(options: &StatusOptions, nodes: &ClusterClient, frame: &mut Frame) -> anyhow::Result<u8> {
     let rows = remaining_work(nodes, None).await?.map_err(anyhow::Error::msg)?.unused;
-    say_document(options.json, &rows, || {
+    frame.set(options.json, &rows, || {
         if rows.is_empty() {
             return NOTHING_UNUSED.to_owned();
         }
@@ -63,14 +134,22 @@ async fn unused(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Resul
             format!("{}   left {} at {date} {time} UTC\n", row.instance, row.group)
         };
         let lines: String = rows.iter().map(line).collect();
-        lines + "Stop them. To reuse one in another group: CFG REPLICA FORGET ip:port\n"
+        lines
+            + &nodes.with_node_options(
+                "These can be stopped. To reuse one in another group: cfgserver replica forget HOST:PORT\n",
+            )
     })?;
     Ok(EXIT_OK)
 }
 
 /// Shows the view or object named `word`, when no group has that name.
-async fn another_thing(options: &StatusOptions, nodes: &ClusterClient, word: &str) -> anyhow::Result<u8> {
-    let (status, is_whole) = ask(nodes, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
+async fn another_thing(
+    options: &StatusOptions,
+    nodes: &ClusterClient,
+    frame: &mut Frame,
+    word: &str,
+) -> anyhow::Result<u8> {
+    let (status, is_whole) = ask(nodes, frame, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
     let about = match resolve(&status, word) {
         Some(about) => about,
         None => {
@@ -81,7 +160,7 @@ async fn another_thing(options: &StatusOptions, nodes: &ClusterClient, word: &st
                 .query_document::<GroupList>(&["CFG", "STATUS", "HOST", host])
                 .await?;
             match on_it.ok().and_then(|list| on_host(&list, word)) {
-                Some(StatusView::Group(group)) => return one_group(options, nodes, &group).await,
+                Some(StatusView::Group(group)) => return one_group(options, nodes, frame, &group).await,
                 Some(about) => about,
                 None => {
                     let groups = nodes.query(&["CFG", "GROUPS"]).await?.unwrap_or(Reply::Null);
@@ -104,13 +183,13 @@ async fn another_thing(options: &StatusOptions, nodes: &ClusterClient, word: &st
     let status = filter_status(status, &about);
     let detail = PlanDetail::from_full_flag(options.full);
     match listed {
-        None => say_document(options.json, &status, || {
+        None => frame.set(options.json, &status, || {
             nodes.with_node_options(&show(&status, &about, detail))
         })?,
         Some([kind, of]) => {
             let list = nodes.query_document::<GroupList>(&["CFG", "STATUS", kind, of]).await?;
             let list = list.map_err(anyhow::Error::msg)?;
-            say_document(options.json, &list, || {
+            frame.set(options.json, &list, || {
                 nodes.with_node_options(&(show(&status, &about, detail) + &show_list(&list, detail)))
             })?;
         }
@@ -118,29 +197,39 @@ async fn another_thing(options: &StatusOptions, nodes: &ClusterClient, word: &st
     Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
 }
 
-async fn fleet(options: &StatusOptions, nodes: &ClusterClient, about: &StatusView) -> anyhow::Result<u8> {
-    let (status, is_whole) = ask(nodes, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
-    say_document(options.json, &status, || {
+async fn fleet(
+    options: &StatusOptions,
+    nodes: &ClusterClient,
+    frame: &mut Frame,
+    about: &StatusView,
+) -> anyhow::Result<u8> {
+    let (status, is_whole) = ask(nodes, frame, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
+    frame.set(options.json, &status, || {
         nodes.with_node_options(&show(&status, about, PlanDetail::from_full_flag(options.full)))
     })?;
     let is_well = status.health == Health::Ok && is_whole;
     Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
 }
 
-async fn one_group(options: &StatusOptions, nodes: &ClusterClient, name: &str) -> anyhow::Result<u8> {
+async fn one_group(
+    options: &StatusOptions,
+    nodes: &ClusterClient,
+    frame: &mut Frame,
+    name: &str,
+) -> anyhow::Result<u8> {
     let words = ["CFG", "STATUS", name];
-    let (status, is_whole) = match ask(nodes, &words, NamedStatus::source).await? {
+    let (status, is_whole) = match ask(nodes, frame, &words, NamedStatus::source).await? {
         (NamedStatus::Group(status), is_whole) => (status, is_whole),
         (NamedStatus::RedisCluster(status), _) => {
             let detail = PlanDetail::from_full_flag(options.full);
-            say_document(options.json, &status, || {
+            frame.set(options.json, &status, || {
                 nodes.with_node_options(&show_redis_cluster(&status, detail))
             })?;
             let is_well = status.redis_cluster.health == Health::Ok && status.source.is_current();
             return Ok(if is_well { EXIT_OK } else { EXIT_PENDING });
         }
     };
-    say_document(options.json, &status, || {
+    frame.set(options.json, &status, || {
         nodes.with_node_options(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
     })?;
     let takes_writes = status.condition.health == GroupHealth::Ok && status.refuses_writes.is_empty();
@@ -160,6 +249,7 @@ type StatusReply<T> = (T, bool);
 /// revision. Queries all nodes concurrently, so that a dead node does not delay the others.
 async fn ask<T: Document + DeserializeOwned>(
     nodes: &ClusterClient,
+    frame: &mut Frame,
     words: &[&str],
     source: fn(&T) -> &SnapshotOrigin,
 ) -> anyhow::Result<StatusReply<T>> {
@@ -199,11 +289,11 @@ async fn ask<T: Document + DeserializeOwned>(
         ensure!(!is_unknown, NoSuchGroup);
         bail!("{}", faults.join("; "));
     };
-    faults.iter().for_each(|fault| complain!("cfgserver: {fault}"));
+    frame.warnings.extend(faults);
     if !best.1 {
-        complain!(
-            "cfgserver: the leader is not responding: data that only the leader has, such as failing proxies, is missing"
-        );
+        let warning =
+            "the leader is not responding: data that only the leader has, such as failing proxies, is missing";
+        frame.warnings.push(warning.to_owned());
     }
     Ok(best)
 }

@@ -40,8 +40,7 @@ const NOTABLE_LAG_BYTES: u64 = 10 << 20;
 pub fn show(status: &FleetStatus, about: &StatusView, detail: PlanDetail) -> String {
     let time = status.source.time_ms;
     let paused = pause_notice(status.planned_work, time).map(|line| line + "\n");
-    let mut text = paused.unwrap_or_default() + &head(&headline(status), time);
-    text.push_str(&cluster_line(status));
+    let text = paused.unwrap_or_default() + &head(&headline(status), &cluster_line(status), time);
     let tables = match about {
         StatusView::Overview => return text + &everything(status, detail),
         StatusView::Hosts => hosts(status, detail),
@@ -101,7 +100,7 @@ fn cluster_line(status: &FleetStatus) -> String {
         }
     }
     let up = status.nodes.iter().filter(|node| !node.down).count();
-    _ = writeln!(text, ", {up} of {} nodes", status.nodes.len());
+    _ = write!(text, ", {up} of {}", count(status.nodes.len() as u64, "node"));
     text
 }
 
@@ -115,7 +114,9 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
         .notes
         .iter()
         .for_each(|note| write_finding(&mut findings, ' ', note, detail));
-    let groups = if status.pools.is_empty() {
+    let groups = if status.groups.total() == 0 && status.redis_clusters.is_empty() {
+        "There are no groups. Add one with: cfgserver group add NAME HOST:PORT\n".to_owned()
+    } else if status.pools.is_empty() {
         all_groups(&status.groups)
     } else {
         pools(status, detail, ROWS_AMONG_OTHERS, "cfgserver status pools")
@@ -132,7 +133,7 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
             .map_or_else(String::new, |_| joined_table(&status.joined, status.source.time_ms)),
         clusters,
         zones(&status.zones, detail),
-        last_line(status),
+        footer(status),
     ];
     let sections = sections.iter().filter(|section| !section.is_empty());
     sections.map(|section| format!("\n{section}")).collect()
@@ -414,13 +415,13 @@ pub(super) fn health_label(health: GroupHealth) -> &'static str {
     }
 }
 
-fn last_line(status: &FleetStatus) -> String {
+fn footer(status: &FleetStatus) -> String {
     let drains = status.notes.iter().chain(&status.problems);
     let drains = drains.filter(|found| ["drained", "drain-overdue"].contains(&found.kind.as_str()));
     let drains: u64 = drains.map(|found| found.count.max(1)).sum();
     let clusters = status.redis_clusters.iter().filter(|row| row.changing).count() as u64;
     let mut parts = vec![match status.joining {
-        0 if drains + status.changing + clusters == 0 => "changes: none".to_owned(),
+        0 if drains + status.changing + clusters == 0 => "maintenance: none".to_owned(),
         0 => {
             let parts = [
                 (drains, "drain"),
@@ -429,18 +430,18 @@ fn last_line(status: &FleetStatus) -> String {
             ];
             let parts = parts.into_iter().filter(|(number, _)| *number > 0);
             let parts: Vec<String> = parts.map(|(number, noun)| count(number, noun)).collect();
-            format!("changes: {}, cfgserver changes", parts.join(", "))
+            format!("maintenance: {} (cfgserver maintenance)", parts.join(", "))
         }
-        some => format!("changes: {} in initial sync", count(some, "instance")),
+        some => format!("maintenance: {} in initial sync", count(some, "instance")),
     }];
     if !status.notes.iter().any(|note| note.what == "override") {
         parts.push("overrides: none".to_owned());
     }
-    parts.push(match &status.since_apply {
+    let file = match &status.since_apply {
         None => "fleet file: none applied".to_owned(),
         Some(since) => applied(since, status.source.time_ms),
-    });
-    parts.join("    ") + "\n"
+    };
+    format!("{}\n{file}\n", parts.join("    "))
 }
 
 /// Describes the last apply, such as `fleet.toml: applied yesterday 14:02 UTC by admin1, nothing

@@ -113,6 +113,18 @@ pub enum DownCause {
     WrongRole,
 }
 
+impl std::fmt::Display for DownCause {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Silence => "no reply",
+            Self::Locked => "login rejected or too many clients",
+            Self::Refused => "connection refused",
+            Self::Reboot => "still loading after a restart",
+            Self::WrongRole => "the primary reports that it is a replica",
+        })
+    }
+}
+
 /// Changes detected by comparing an INFO reply with the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InfoChanges {

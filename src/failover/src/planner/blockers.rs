@@ -56,7 +56,7 @@ impl fmt::Display for FailoverBlocker {
             Self::Disabled(UnmanagedReason::Observed) => "the group is in mode observe",
             Self::Disabled(UnmanagedReason::FailoverOff(_)) => "automatic failover is off",
             Self::NoReplica => "no replica is known",
-            Self::Braked(_) => "waiting after recent switches; SENTINEL FAILOVER does not wait",
+            Self::Braked(_) => "waiting after recent switches; a manual failover does not wait",
             Self::NoGoodReplica => "no replica is good",
         })
     }
@@ -138,7 +138,7 @@ mod tests {
         let braked = held(|group| {
             group.switches = vec![automatic_switch(NOW.0 - 20_000), automatic_switch(NOW.0 - 10_000)];
         });
-        let text = "waiting after recent switches; SENTINEL FAILOVER does not wait";
+        let text = "waiting after recent switches; a manual failover does not wait";
         assert_eq!(braked, why(text, Some(20_000)));
     }
 

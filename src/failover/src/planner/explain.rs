@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::text::{format_loss, shell};
+use cfgserver_model::text::{count, format_loss, shell};
 use cfgserver_model::{
     AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LostWrites, NodeId,
     ReconfStep, Role, Switch, UnmanagedReason, Verdict,
@@ -54,7 +54,7 @@ pub fn explain(
     for (address, _) in group.replicas() {
         let fit = fitness(&selection, *address);
         let left = if has_the_only_keys(group, input.sightings, *address) {
-            "; it gets no orders: the primary has no keys"
+            "; it is not reconfigured: the primary has no keys"
         } else {
             ""
         };
@@ -143,19 +143,22 @@ fn next_attempt(input: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
     let awaits = |(candidate, _): &(Address, _)| awaits_primary_until(input, memory, *candidate, now);
     match held(input, selection) {
         Some(FailoverBlocker::Disabled(UnmanagedReason::Observed)) => format!(
-            "never in mode observe; SENTINEL SET {} mode manage ends that",
-            group.name
+            "never in mode observe; to end that: cfgserver group set {} mode=manage",
+            shell::operand(&group.name)
         ),
         Some(held @ FailoverBlocker::Disabled(UnmanagedReason::FailoverOff(_))) => match left(&held) {
             Some(left) => format!("not for another {left}, then at once if the primary is down"),
-            None => format!("after SENTINEL SET {} failover on", group.name),
+            None => format!("after cfgserver group resume {}", shell::operand(&group.name)),
         },
         Some(FailoverBlocker::NoReplica) => "when the group has a replica".to_owned(),
         Some(held @ FailoverBlocker::Braked(_)) => {
             format!("not for another {}", left(&held).unwrap_or_default())
         }
         _ if !input.outage_agreed() => {
-            format!("when the quorum of {} nodes sees the primary down", group.config.quorum)
+            format!(
+                "when the quorum of {} sees the primary down",
+                count(group.config.quorum.into(), "node")
+            )
         }
         _ if selection.chosen.is_some() => match selection.chosen.as_ref().and_then(awaits) {
             Some(until) => format!(
@@ -190,14 +193,15 @@ fn votes(input: &PlannerInput<'_>, voices: Option<&VerdictsByNode>) -> String {
         ""
     };
     let (down, up, nodes) = (tally.down, tally.up, tally.electorate);
-    format!("votes: {down} down, {up} up of {nodes} nodes; quorum {quorum}{few}")
+    let nodes = count(nodes as u64, "node");
+    format!("votes: {down} down, {up} up of {nodes}; quorum {quorum}{few}")
 }
 
 fn of_node(input: &PlannerInput<'_>, node: NodeId, voice: Option<VoteVerdict>) -> String {
     let verdict = match voice {
         Some(VoteVerdict::Down) => "down",
         Some(VoteVerdict::Up) => "up",
-        Some(VoteVerdict::Unknown) => "not judged yet",
+        Some(VoteVerdict::Unknown) => "state unknown",
         None => return format!("node {node}: no vote received"),
     };
     let reach = input.tally.reachable.get(&node).into_iter().flatten();
@@ -221,14 +225,14 @@ fn seen(input: &PlannerInput<'_>, address: Address, now: Instant) -> String {
             "down for {}",
             span(now.since(sighting.last_alive_at().unwrap_or(since)))
         ),
-        Verdict::Unknown => "not judged yet".to_owned(),
+        Verdict::Unknown => "state unknown".to_owned(),
     };
     if let Some(info) = &sighting.last_info {
         let (role, offset) = match info.role {
             Role::Primary => ("master", info.primary_offset),
             Role::Replica => ("replica", info.replica_offset),
         };
-        text.push_str(&format!(", {role}, offset {offset}, {} keys", info.keys));
+        text.push_str(&format!(", {role}, offset {offset}, {}", count(info.keys, "key")));
         if let Some(at) = sighting.last_info_at {
             text.push_str(&format!(" {} ago", span(now.since(at))));
         }

@@ -63,8 +63,13 @@ pub(super) async fn change(
             change: MembersChange::Want(new),
         };
         if let Some(AppliedChange { outcome, revision }) = checked.propose(Command::Planned { change }).await? {
-            let (group, address, wish) = (&group.name, request.address, request.wish);
-            info!(target: "cfgserver::control", %group, %address, ?wish, "changing the instances of a group");
+            let (group, address) = (&group.name, request.address);
+            let change = match request.wish {
+                MembershipAction::Join => "add",
+                MembershipAction::JoinAndDiscard => "add and discard its data",
+                MembershipAction::Leave => "remove",
+            };
+            info!(target: "cfgserver::control", %group, %address, change, "changing the instances of a group");
             return Ok(WriteReply::Outcome { outcome, revision });
         }
     }

@@ -92,7 +92,8 @@ async fn note(context: &dyn LeaderContext, engine: &mut RolloutEngine, news: Rol
             }
         }
         result => {
-            warn!(target: "cfgserver::control", ?result, "rollout progress not committed");
+            let error = result.err().map(|error| error.to_string());
+            warn!(target: "cfgserver::control", error, "rollout progress not committed");
             context.sleep(RETRY_BACKOFF).await;
         }
     }
@@ -107,7 +108,17 @@ fn log(stage: &RolloutStage) {
         } => {
             warn!(target: "cfgserver::control", %group, %instance, %reason, "rollout of Redis settings stopped");
         }
-        stage => info!(target: "cfgserver::control", ?stage, "rollout of Redis settings"),
+        RolloutStage::Begun => info!(target: "cfgserver::control", "rollout of Redis settings started"),
+        RolloutStage::First(_) => {
+            info!(target: "cfgserver::control", "rollout of Redis settings: changing the first group")
+        }
+        RolloutStage::Soaking { .. } => {
+            info!(target: "cfgserver::control", "rollout of Redis settings: observing the first group")
+        }
+        RolloutStage::Rest => {
+            info!(target: "cfgserver::control", "rollout of Redis settings: changing the other groups")
+        }
+        RolloutStage::Done => info!(target: "cfgserver::control", "rollout of Redis settings finished"),
     }
 }
 

@@ -128,7 +128,8 @@ impl InstanceSettingsUpdate<'_> {
             .map(|one| (one.setting.wire_name.to_owned(), one.desired.clone()));
         let settings: Vec<(String, String)> = settings.collect();
         let before = self.stopped().await;
-        info!(target: "cfgserver::control", group = %group.name(), %address, ?settings, "changing settings");
+        let shown = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name} {value}"))).join(", ");
+        info!(target: "cfgserver::control", group = %group.name(), %address, settings = shown, "changing settings");
         let result = self.change(connection, process, &settings).await;
         if let Err(error) = &result {
             warn!(target: "cfgserver::control", group = %group.name(), %address, %error, "settings not changed");
@@ -230,9 +231,10 @@ impl InstanceSettingsUpdate<'_> {
             self.know(seen);
         }
         let (group, address) = (self.group.name(), self.address);
-        warn!(target: "cfgserver::control", %group, %address, ?stop, ?restored, "clients were refused after a settings change");
         let [refuses, _] = stop.verbs();
         let what = stop.description();
+        let effect = format!("{refuses} {what}");
+        warn!(target: "cfgserver::control", %group, %address, effect, restored = restored.is_ok(), "clients were refused after a settings change");
         SettingsUpdateResult::RefusedClients(match restored {
             Ok(_) => format!("with the new values it {refuses} {what}. The previous values were restored"),
             Err(error) => {

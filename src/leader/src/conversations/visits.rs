@@ -43,7 +43,12 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
     };
     if let Err(error) = &done {
         let (group, address) = (&group.name, visit.address);
-        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error = error.to_string(), "request to non-member failed");
+        let request = match &visit.order {
+            VisitOrder::Look => "INFO".to_owned(),
+            VisitOrder::Copy { from, .. } => format!("replicate from {from}"),
+            VisitOrder::Detach { .. } => "detach".to_owned(),
+        };
+        tracing::warn!(target: "cfgserver::control", %group, %address, request, error = error.to_string(), "request to non-member failed");
     }
     done
 }

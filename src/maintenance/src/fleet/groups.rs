@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind};
-use cfgserver_model::text::closest;
+use cfgserver_model::text::{closest, shell};
 use cfgserver_model::{
     Address, CollectMap, Group, GroupConfig, GroupMode, GroupName, Quarantine, QuarantineKind, RedisCluster,
 };
@@ -47,7 +47,11 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
     for (name, wanted) in groups.filter(|(name, _)| request.covers_group(name)) {
         let mut rows = wanted.own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !may_be_in_file(row)) {
-            let line = format!("{} cannot be set in the file: use SENTINEL SET {name}", row.name);
+            let line = format!(
+                "{0} cannot be set in the file: use cfgserver group set {1} {0}=VALUE",
+                row.name,
+                shell::operand(name)
+            );
             draft.refuse(RefusalCode::Invalid, &[&"groups", name], vec![line]);
             continue;
         }

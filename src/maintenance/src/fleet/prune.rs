@@ -60,9 +60,8 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
             let pools: String = others
                 .map(|(number, noun)| text::count(number as u64, noun) + " and ")
                 .collect();
-            let (some, all) = (groups.len(), state.group_count());
-            let line =
-                format!("--prune would remove {pools}{some} of {all} groups. If this is intended: --prune {count}");
+            let (some, all) = (groups.len(), text::count(state.group_count() as u64, "group"));
+            let line = format!("--prune would remove {pools}{some} of {all}. If this is intended: --prune {count}");
             draft.refuse(RefusalCode::Invalid, &[], vec![line]);
         }
         Some(_) => {

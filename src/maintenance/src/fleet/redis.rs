@@ -531,7 +531,7 @@ impl RolloutWarnings {
         if let Some(first) = self.silent.first() {
             let instances_do = count_with_verb(self.silent.len() as u64, "instance", ["does", "do"]);
             mind.push(format!(
-                "{instances_do} not reply to CONFIG GET, such as {first}: see cfgserver config."
+                "{instances_do} not reply to CONFIG GET, such as {first}: see cfgserver redis-config."
             ));
         }
         if self.unsaved > 0 {

@@ -159,7 +159,7 @@ fn refuse_if_busy(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster) -> bool 
         return false;
     };
     let line = format!(
-        "the {} of {name} is in progress: wait for it to finish, or run: cfgserver changes cancel {}",
+        "the {} of {name} is in progress: wait for it to finish, or run: cfgserver maintenance cancel {}",
         slots.goal,
         shell::operand(name)
     );
@@ -308,10 +308,13 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
         .nodes
         .values()
         .find_map(|node| Some((node.address, draft.state.group_at(node.address)?)));
-    faults.extend(
-        in_group
-            .map(|(address, group)| format!("{address} is in group {0}: run SENTINEL REMOVE {0} first", group.name)),
-    );
+    faults.extend(in_group.map(|(address, group)| {
+        format!(
+            "{address} is in group {}. Remove that first: cfgserver group remove {}",
+            group.name,
+            shell::operand(&group.name)
+        )
+    }));
     if refuse_seeds(
         draft,
         name,

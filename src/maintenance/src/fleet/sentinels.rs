@@ -242,7 +242,10 @@ pub fn describe_sentinels(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> St
         0 => "A Sentinel watches".to_owned(),
         1 => format!("A Sentinel at {shown} watches"),
         some if some <= HOSTS_MAX => format!("Sentinels at {shown} watch"),
-        many => format!("Sentinels at {shown} and {} more hosts watch", many - HOSTS_MAX),
+        many => format!(
+            "Sentinels at {shown} and {} watch",
+            count((many - HOSTS_MAX) as u64, "more host")
+        ),
     };
     format!("{subject} {}", named(watched.keys()).unwrap_or_default())
 }

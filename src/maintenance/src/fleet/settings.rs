@@ -115,7 +115,10 @@ fn refuse_programs(draft: &mut FleetPlanDraft<'_>) {
     for (of, own) in std::iter::once(("defaults", &fleet.defaults)).chain(pools) {
         let mut rows = own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !groups::may_be_in_file(row)) {
-            let line = format!("{} cannot be set in the file: use SENTINEL SET", row.name);
+            let line = format!(
+                "{0} cannot be set in the file: use cfgserver group set GROUP {0}=VALUE",
+                row.name
+            );
             draft.refuse(RefusalCode::Invalid, &[&of], vec![line]);
         }
     }

@@ -204,7 +204,7 @@ pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, name: &GroupName, wante
                 split.from,
                 present.join(" and ")
             ),
-            "  its instances can be changed once the split is done: cfgserver changes".to_owned(),
+            "  its instances can be changed once the split is done: cfgserver maintenance".to_owned(),
         ];
         return draft.refuse(RefusalCode::CannotSplit, &[&"groups", name], lines);
     }
@@ -377,7 +377,9 @@ fn against(
         .splits()
         .any(|(_, other, known)| known.from == *name || other == name)
     {
-        faults.push(format!("an earlier split of {name} is not finished: cfgserver changes"));
+        faults.push(format!(
+            "an earlier split of {name} is not finished: cfgserver maintenance"
+        ));
     }
     if draft.change.members.contains_key(name) {
         faults.push(format!(

@@ -25,13 +25,13 @@ use spread::{Movable, spread};
 pub use steps::BalanceRow;
 pub(super) use steps::balance_row;
 
-use super::goals::{check_group, goal_deadline, refusals};
+use super::goals::{check_group, goal_deadline, move_blockers};
 use super::instances::GroupView;
 use super::placement::may_lead;
 use super::plan::in_redis_clusters;
 use super::watch::fleet::GroupedReasons;
 use super::{FleetObservations, MOVES_AT_ONCE};
-use crate::planned_work::plan::{by_restarts, proxies_follow};
+use crate::planned_work::plan::{by_restarts, on_hold_line, proxies_follow};
 
 /// Maximum number of hosts listed in the summary.
 const NAMED: usize = 10;
@@ -42,6 +42,9 @@ const NAMED: usize = 10;
 pub struct BalancePlan {
     /// Blockers that currently prevent all moves.
     pub refused: Vec<String>,
+    /// In a dry run: why the operation cannot start yet, if maintenance is disabled or paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_hold: Option<String>,
     /// Hosts whose number of primaries changes.
     pub hosts: Vec<HostChange>,
     pub moves: Vec<PrimaryMove>,
@@ -184,7 +187,8 @@ pub fn check_balance(
     plan.moves_at_once = MOVES_AT_ONCE as u64;
     plan.proxies = seen.proxies(&groups).len() as u64;
     plan.restarts = seen.restarting_proxies(&groups);
-    plan.refused = refusals(state, &groups, seen, times.wall);
+    let blockers = move_blockers(state, &groups, seen, times.wall, request.check);
+    (plan.refused, plan.on_hold) = (blockers.refused, blockers.on_hold);
     (plan, PlannedWorkChange::placement_goals(wishes, shards))
 }
 
@@ -217,7 +221,10 @@ impl BalancePlan {
             lines.push(format!("{host}: {} -> {then}", count(*now, "primary")));
         }
         if hosts.len() > NAMED {
-            lines.push(format!("and {} more hosts (--json)", hosts.len() - NAMED));
+            lines.push(format!(
+                "and {} (--json)",
+                count((hosts.len() - NAMED) as u64, "more host")
+            ));
         }
         let moves = self.moves.len() as u64;
         let steps = (moves - self.shard_moves).div_ceil(self.moves_at_once.max(1));
@@ -230,6 +237,7 @@ impl BalancePlan {
         lines.push(line + &in_redis_clusters(self.shard_moves));
         let left_alone = GroupedReasons(self.left_alone.clone()).lines().into_iter();
         lines.extend(left_alone.map(|line| format!("  not moved: {line}")));
+        lines.extend(on_hold_line(self.on_hold.as_deref()));
         lines
     }
 }

@@ -8,19 +8,16 @@ use std::net::IpAddr;
 use cfgserver_failover::planner::{PromotionRisk, promotion_risk};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::format_duration;
-use cfgserver_model::{
-    Address, ClockReading, DurationMs, Group, GroupId, Instant, PlannedWorkMode, Sighting, Timestamp, Verdict,
-};
+use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, Sighting, Timestamp, Verdict};
 use cfgserver_protocol::DrainRequest;
 use cfgserver_redis_cluster::ClusterInput;
+use cfgserver_state::proxies::AGENT_TIMEOUT_MS;
 use cfgserver_state::{NewDrain, State};
 
 use super::instances::GroupView;
 use super::settings::{InstanceSettings, info_field};
 use super::shards::ShardCheck;
-use super::{
-    DrainBlocker, DrainBlockerKind, DrainPlan, FleetObservations, MOVES_AT_ONCE, WaitReason, group_wait_reason,
-};
+use super::{DrainBlocker, DrainBlockerKind, DrainPlan, FleetObservations, MOVES_AT_ONCE, group_wait_reason};
 
 /// Assumed duration of a reboot. A backlog that covers less runs out before the host is back.
 const REBOOT_MS: DurationMs = 5 * 60_000;
@@ -79,11 +76,12 @@ pub fn check_drain(
     };
     for (proxy, silent_ms) in seen.silent_proxies(&groups.into_iter().filter(moving).collect()) {
         if !request.ignored_proxies.contains(&proxy) {
-            check.note(
-                DrainBlockerKind::SilentProxy,
-                proxy,
-                format!("its agent has not reported for {}", format_duration(silent_ms)),
-            );
+            let why = if silent_ms < AGENT_TIMEOUT_MS {
+                "the nodes refuse its agent's reports".to_owned()
+            } else {
+                format!("its agent has not reported for {}", format_duration(silent_ms))
+            };
+            check.note(DrainBlockerKind::SilentProxy, proxy, why);
         }
     }
     let DrainCheck {
@@ -97,6 +95,13 @@ pub fn check_drain(
         .filter(|(kind, _)| !kind.is_accepted(request))
         .map(|(kind, rows)| DrainBlocker { kind, rows })
         .collect();
+    plan.on_hold = state.header().planned_work.blocker(times.wall).map(str::to_owned);
+    if !request.check {
+        plan.refuse_if_on_hold();
+    }
+    let is_bare =
+        |host: &&IpAddr| state.groups_on(**host).is_empty() && state.redis_clusters_on(**host).next().is_none();
+    plan.hosts_without_instances = request.hosts.iter().filter(is_bare).map(ToString::to_string).collect();
     let new = NewDrain {
         hosts: request.hosts.clone(),
         until: Timestamp(times.wall.0.saturating_add(request.for_ms)),
@@ -129,13 +134,6 @@ impl DrainCheck<'_> {
 
     /// Runs the checks that concern the whole cluster instead of one group.
     fn cluster(&mut self) {
-        match self.state.header().planned_work.at(self.times.wall) {
-            PlannedWorkMode::On => {}
-            PlannedWorkMode::Off => self.note(DrainBlockerKind::PlannedWork, "", WaitReason::Off),
-            PlannedWorkMode::Paused | PlannedWorkMode::PausedUntil(_) => {
-                self.note(DrainBlockerKind::PlannedWork, "", WaitReason::Paused)
-            }
-        }
         let runs_node = |host: &IpAddr| {
             let mut nodes = self.state.nodes().values();
             nodes.any(|node| node.host().parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == *host))

@@ -353,5 +353,7 @@ pub fn pause_notice(planned_work: PlannedWorkMode, wall: Timestamp) -> Option<St
         PlannedWorkMode::Paused => String::new(),
         PlannedWorkMode::PausedUntil(end) => format!(" {}", until(end, wall)),
     };
-    Some(format!("planned work is paused{end}: cfgserver changes resume"))
+    Some(format!(
+        "maintenance is paused{end}. Resume it with: cfgserver maintenance resume"
+    ))
 }

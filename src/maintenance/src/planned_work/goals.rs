@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, ClockReading, DurationMs, GroupId, PlannedWorkMode, Timestamp};
+use cfgserver_model::{Address, ClockReading, DurationMs, GroupId, Timestamp};
 use cfgserver_state::State;
 
 use super::instances::GroupView;
 use super::placement::PlacementGoal;
 use super::watch::SILENT;
-use super::{FleetObservations, WaitReason, group_wait_reason, pause_notice};
+use super::{FleetObservations, group_wait_reason};
 
 /// Lifetime of a placement goal. Primaries that have not moved by then stay.
 const GOAL_LIFETIME_MS: DurationMs = 60 * 60_000;
@@ -19,22 +19,31 @@ pub(super) fn goal_deadline(times: ClockReading) -> Timestamp {
     Timestamp(times.log.0.saturating_add(GOAL_LIFETIME_MS))
 }
 
-/// Returns the blockers for moving these groups' primaries that do not depend on their instances:
-/// planned work being off or paused, and unreachable proxy agents.
-pub(super) fn refusals(
+/// The obstacles to moving primaries that do not depend on their instances.
+#[derive(Default)]
+pub(super) struct MoveBlockers {
+    pub(super) refused: Vec<String>,
+    /// Disabled or paused maintenance, which a dry run only mentions.
+    pub(super) on_hold: Option<String>,
+}
+
+/// Returns the blockers for moving these groups' primaries: disabled or paused maintenance, and
+/// unreachable proxy agents.
+pub(super) fn move_blockers(
     state: &State,
     groups: &BTreeSet<GroupId>,
     seen: &dyn FleetObservations,
     wall: Timestamp,
-) -> Vec<String> {
+    is_dry_run: bool,
+) -> MoveBlockers {
     if groups.is_empty() {
-        return Vec::new();
+        return MoveBlockers::default();
     }
-    let work = state.header().planned_work;
-    let off = (work == PlannedWorkMode::Off).then(|| WaitReason::Off.to_string());
+    let mut on_hold = state.header().planned_work.blocker(wall).map(str::to_owned);
     let silent = seen.silent_proxies(groups).into_keys();
     let silent = silent.map(|proxy| format!("proxy {proxy}: {SILENT}"));
-    off.into_iter().chain(pause_notice(work, wall)).chain(silent).collect()
+    let refused = on_hold.take_if(|_| !is_dry_run).into_iter().chain(silent).collect();
+    MoveBlockers { refused, on_hold }
 }
 
 /// Checks whether a placement goal may move a group's primary. `foreign` is a foreign Sentinel that

@@ -15,6 +15,13 @@ pub struct DrainPlan {
     pub hosts: Vec<String>,
     /// Blockers that the operator has not overridden.
     pub refused: Vec<DrainBlocker>,
+    /// In a dry run: why the operation cannot start yet, if maintenance is disabled or paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_hold: Option<String>,
+    /// The hosts without instances. Nothing shows that they were rebooted, so an operator must end
+    /// their drains.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts_without_instances: Vec<String>,
     /// Number of instances on the hosts.
     pub instances: u64,
     /// Number of primaries on the hosts.
@@ -117,8 +124,7 @@ impl DrainPlan {
     pub fn refusal(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for obstacle in &self.refused {
-            let number = obstacle.rows.len() as u64;
-            lines.push(self.headline(obstacle.kind, number));
+            lines.push(self.headline(obstacle));
             let rows = obstacle.rows.iter().filter(|(what, _)| !what.is_empty());
             lines.extend(rows.take(ROWS_SHOWN).map(|(what, why)| format!("  {what}  {why}")));
             if obstacle.rows.len() > ROWS_SHOWN {
@@ -136,14 +142,17 @@ impl DrainPlan {
         lines.join("; ")
     }
 
-    fn headline(&self, kind: DrainBlockerKind, number: u64) -> String {
-        let hosts = self.hosts.join(", ");
+    fn headline(&self, obstacle: &DrainBlocker) -> String {
+        let (hosts, number) = (self.hosts.join(", "), obstacle.rows.len() as u64);
         let is = |noun| count(number, noun);
-        let why = match kind {
-            DrainBlockerKind::PlannedWork => "planned work is off or paused.".to_owned(),
+        let why = match obstacle.kind {
+            DrainBlockerKind::PlannedWork => obstacle.rows.iter().map(|(_, why)| why.as_str()).collect(),
             DrainBlockerKind::UnknownHost => "unknown host.".to_owned(),
             DrainBlockerKind::Majority => "the cfgserver nodes would lose their majority.".to_owned(),
             DrainBlockerKind::ShardMajority => format!("{} would have no majority.", is("Redis Cluster")),
+            DrainBlockerKind::NoReplica if (self.primaries, number) == (1, 1) => {
+                "its primary has no replica that can take over.".to_owned()
+            }
             DrainBlockerKind::NoReplica if self.primaries >= number => {
                 let verb = if number == 1 { "has" } else { "have" };
                 let all = count(self.primaries, "primary");
@@ -169,11 +178,12 @@ impl DrainPlan {
 
     fn way_out(&self, kind: DrainBlockerKind) -> Option<String> {
         let text = match kind {
-            DrainBlockerKind::PlannedWork => "To let it go on: cfgserver changes resume",
-            DrainBlockerKind::UnknownHost | DrainBlockerKind::ShardMajority => return None,
+            DrainBlockerKind::PlannedWork | DrainBlockerKind::UnknownHost | DrainBlockerKind::ShardMajority => {
+                return None;
+            }
             DrainBlockerKind::Majority => {
-                "Without a majority, no group can fail over. Wait until the other host is back, or add a node elsewhere first \
-                 (CFG NODE ADD)."
+                "Without a majority, no group can fail over. Wait until the other host is back, or add a node elsewhere first: \
+                 cfgserver node add HOST"
             }
             DrainBlockerKind::NoReplica | DrainBlockerKind::LeftAlone if self.moves == 0 => return None,
             DrainBlockerKind::NoReplica | DrainBlockerKind::LeftAlone => {
@@ -212,6 +222,9 @@ impl DrainPlan {
     pub fn summary(&self) -> Vec<String> {
         let (hosts, instances) = (self.hosts.join(", "), count(self.instances, "instance"));
         let mut lines = vec![match self.primaries {
+            0 if self.instances == 0 => format!("{hosts}: no Redis instances"),
+            0 if self.instances == 1 => format!("{hosts}: {instances}, a replica"),
+            1 if self.instances == 1 => format!("{hosts}: {instances}, a primary"),
             0 => format!("{hosts}: {instances}, none of them a primary"),
             1 => format!("{hosts}: {instances}, one of them a primary"),
             some => format!("{hosts}: {instances}, {some} of them primaries"),
@@ -253,9 +266,24 @@ impl DrainPlan {
                 format_duration(ms)
             ));
         }
+        lines.extend(on_hold_line(self.on_hold.as_deref()));
         lines
     }
+
+    /// Makes disabled or paused maintenance a blocker, for a drain that is to start now.
+    pub fn refuse_if_on_hold(&mut self) {
+        if let Some(why) = self.on_hold.take() {
+            let (kind, rows) = (DrainBlockerKind::PlannedWork, vec![(String::new(), why)]);
+            self.refused.insert(0, DrainBlocker { kind, rows });
+        }
+    }
 }
+
+/// Formats the last line of a dry run whose operation cannot start yet.
+pub fn on_hold_line(on_hold: Option<&str>) -> Option<String> {
+    on_hold.map(|why| format!("! cannot start yet: {why}"))
+}
+
 /// Formats a sentence suffix that says how many of the moves concern Redis Cluster shards.
 pub(super) fn in_redis_clusters(moves: u64) -> String {
     match moves {

@@ -24,12 +24,12 @@ pub enum WaitReason {
 impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Off => "planned work is off: cfgserver changes resume",
-            Self::Paused => "planned work is paused: cfgserver changes resume",
+            Self::Off => PlannedWorkMode::DISABLED,
+            Self::Paused => PlannedWorkMode::PAUSED,
             Self::LeftAlone(UnmanagedReason::Observed) => "the group is in mode observe",
             Self::LeftAlone(UnmanagedReason::FailoverOff(_)) => "failover is disabled for the group",
             Self::ForeignSentinel(address) => {
-                return write!(f, "a foreign Sentinel at {address} also monitors the group");
+                return write!(f, "a foreign Sentinel on {} also monitors the group", address.ip);
             }
             Self::FailoverOpen => "a failover is in progress",
             Self::Outage => "the primary is down",

@@ -32,7 +32,9 @@ pub fn permit_for_group(group: &Group, foreign: Option<Address>, wall: Timestamp
         None => return RolloutPermit::Granted,
         Some(WaitReason::LeftAlone(UnmanagedReason::Observed)) => "observe mode".to_owned(),
         Some(WaitReason::LeftAlone(UnmanagedReason::FailoverOff(_))) => "its failover is disabled".to_owned(),
-        Some(WaitReason::ForeignSentinel(sentinel)) => format!("a foreign Sentinel at {sentinel} also monitors it"),
+        Some(WaitReason::ForeignSentinel(sentinel)) => {
+            format!("a foreign Sentinel on {} also monitors it", sentinel.ip)
+        }
         Some(WaitReason::Outage) => "its primary is down".to_owned(),
         Some(other) => other.to_string(),
     })

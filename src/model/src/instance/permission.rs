@@ -27,14 +27,14 @@ pub struct RequiredCommand {
 impl RequiredCommand {
     /// Needed because orders are sent as transactions. Without `MULTI` no other command can be
     /// probed.
-    pub const MULTI: Self = Self::new("MULTI", "MULTI", Some("orders are not atomic"));
+    pub const MULTI: Self = Self::new("MULTI", "MULTI", Some("reconfiguration is not atomic"));
     /// Needed to change an instance's role.
     pub const SLAVEOF: Self = Self::new("SLAVEOF", "SLAVEOF nobody nowhere", Some("no failover is possible"));
     /// Needed to pause writes before a switchover.
     pub const PAUSE: Self = Self::new(
         "CLIENT PAUSE",
         "CLIENT PAUSE 0 WRITE",
-        Some("a planned failover may lose acknowledged writes"),
+        Some("a switchover may lose acknowledged writes"),
     );
     /// Redis before 6.2 has no FAILOVER, and cfgserver does not need it there.
     pub const FAILOVER: Self = Self::new("FAILOVER", "FAILOVER ABORT", None);

@@ -53,7 +53,7 @@ impl OrderAuthority {
         }
     }
 
-    /// Returns a short label for the history, saying whether orders are given.
+    /// Returns the value that the history stores. Nodes of all versions must store the same text.
     pub fn history_label(&self) -> &'static str {
         match self {
             Self::Acts | Self::Ready => "given",
@@ -66,17 +66,17 @@ impl OrderAuthority {
 impl fmt::Display for OrderAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Acts | Self::Ready => f.write_str("gives orders"),
+            Self::Acts | Self::Ready => f.write_str("is active"),
             Self::Watches { others } if others.is_empty() => {
-                f.write_str("only watches until it knows that no other cluster acts on its instances")
+                f.write_str("is on standby until it knows that no other cluster manages its instances")
             }
             Self::Watches { others } => write!(
                 f,
-                "only watches: nodes of another cluster act on its instances ({others})"
+                "is on standby: nodes of another cluster manage its instances ({others})"
             ),
             Self::Replaced { others, .. } => write!(
                 f,
-                "gives no orders any more: a cluster that was restored or recovered from it acts on its instances ({others})"
+                "is superseded: a cluster that was restored or recovered from it manages its instances ({others})"
             ),
         }
     }

@@ -88,7 +88,7 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let name = name.as_str();
     if matches!(name, "replicaof" | "slaveof") {
-        return Some("the cluster decides which instance is the primary. Move it with SENTINEL FAILOVER");
+        return Some("the cluster decides which instance is the primary. Move it with: cfgserver failover GROUP");
     }
     if matches!(name, "masterauth" | "requirepass") {
         return Some(

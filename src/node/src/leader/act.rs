@@ -187,10 +187,13 @@ impl Leader {
 
     /// Commits a step of planned work.
     fn commit(&self, command: Command) {
-        tracing::info!(target: "cfgserver::control", ?command, "maintenance step");
-        let proposing = self.shared.proposals.propose(command, None);
+        let before = self.shared.board.state();
+        let proposing = self.shared.proposals.propose(command.clone(), None);
         self.proposals.push(Box::pin(async move {
             let result = proposing.await;
+            if result.as_ref().is_ok_and(|reply| reply.rejection().is_none()) {
+                plan_log::maintenance_step(&before, &command);
+            }
             FinishedProposal { group: None, result }
         }));
     }

@@ -195,7 +195,7 @@ impl Leader {
         match wanted {
             OperatorRequestKind::Failover(_) if state.is_observe_only() => {
                 let why = format!(
-                    "This cluster {}. CFG CHANGES RESUME lets it act",
+                    "This cluster {}. Activate it with: cfgserver maintenance resume",
                     state.header().standing
                 );
                 self.refuse(reply, WriteError::Refused(why));

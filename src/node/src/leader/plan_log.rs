@@ -4,7 +4,7 @@ use cfgserver_failover::planner::{Action, FailoverBlocker, PlannerInput, Selecti
 use cfgserver_leader::leadership::PlanContext;
 use cfgserver_model::{ClockReading, FailoverKind, Group, GroupId};
 use cfgserver_protocol::{WriteError, WriteReply};
-use cfgserver_state::{Command, Rejection};
+use cfgserver_state::{Command, MembersChange, PlannedWorkChange, Rejection, SplitChange, State};
 use tracing::{debug, error, info, warn};
 
 /// Logs a proposal that does not lead to a promotion. Events report the others.
@@ -43,10 +43,10 @@ pub(super) fn proposal(group: &Group, command: &Command, now: ClockReading) {
             }
         }
         Command::UndoFailover { epoch, fault, .. } => {
-            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "rolling back switchover");
+            info!(target: "cfgserver::control", group = %group.name, %epoch, %fault, "rolling back switchover");
         }
         Command::AbortFailover { epoch, fault, .. } => {
-            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "failover aborted");
+            info!(target: "cfgserver::control", group = %group.name, %epoch, %fault, "failover aborted");
         }
         Command::CountOnce { address, others, .. } => {
             let others: Vec<String> = others.iter().map(ToString::to_string).collect();
@@ -81,7 +81,7 @@ pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteR
             None => {}
             Some(Rejection::Moved) => debug!(target: "cfgserver::control", %group, ?command, "the group moved on"),
             Some(rejection) => {
-                warn!(target: "cfgserver::control", %group, %rejection, ?command, "proposal rejected");
+                warn!(target: "cfgserver::control", %group, %rejection, step = step_name(command), "proposal rejected");
             }
         },
         // Log at debug level only: without a majority, this happens ten times a second for every group, and the
@@ -89,7 +89,80 @@ pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteR
         Err(error @ WriteError::NoLeader) => {
             debug!(target: "cfgserver::control", %group, %error, ?command, "proposal failed");
         }
-        Err(error) => warn!(target: "cfgserver::control", %group, %error, ?command, "proposal failed"),
+        Err(error) => warn!(target: "cfgserver::control", %group, %error, step = step_name(command), "proposal failed"),
+    }
+}
+
+fn step_name(command: &Command) -> &'static str {
+    match command {
+        Command::Outage { .. } => "record an outage",
+        Command::OutageOver { .. } => "end an outage",
+        Command::OpenFailover { .. } => "start a failover",
+        Command::OpenSplit { .. } => "start a split",
+        Command::CompletePromotion { .. } | Command::CompleteSplit { .. } => "record a promotion",
+        Command::AbortFailover { .. } => "abort a failover",
+        Command::UndoFailover { .. } => "roll back a switchover",
+        Command::Reconfigured { .. } | Command::Repaired { .. } => "record a reconfigured replica",
+        Command::EndFailover { .. } => "end a failover",
+        Command::Adopt { .. } => "adopt a primary",
+        Command::Learn { .. } => "record instances",
+        _ => "update the group",
+    }
+}
+
+/// Logs a committed maintenance step. `state` precedes the step, and supplies the group names.
+pub(super) fn maintenance_step(state: &State, command: &Command) {
+    debug!(target: "cfgserver::control", ?command, "maintenance step");
+    let Command::Planned { change } = command else { return };
+    let name = |id: &GroupId| {
+        state
+            .group(*id)
+            .map_or_else(|| id.to_string(), |group| group.name.to_string())
+    };
+    match change {
+        PlannedWorkChange::HostReady { host, .. } => {
+            info!(target: "cfgserver::control", %host, "drained host can be rebooted")
+        }
+        PlannedWorkChange::EndDrain { host, .. } => info!(target: "cfgserver::control", %host, "drained host is back"),
+        PlannedWorkChange::ForgetDrain { host, .. } => info!(target: "cfgserver::control", %host, "drain finished"),
+        PlannedWorkChange::KeepPrimaries { host, groups } => {
+            for (id, reason) in groups {
+                info!(target: "cfgserver::control", group = %name(id), %host, %reason, "primary is not moved back");
+            }
+        }
+        PlannedWorkChange::Members { group, change } => members_step(&name(group), change),
+        PlannedWorkChange::Split { pool, group, change } => match change {
+            SplitChange::Followed { .. } => {
+                info!(target: "cfgserver::control", %pool, %group, "proxies have picked up the split")
+            }
+            SplitChange::Cleaned { group, .. } => {
+                info!(target: "cfgserver::control", %pool, %group, "keys of the other half deleted")
+            }
+        },
+        PlannedWorkChange::Wish { groups } => {
+            info!(target: "cfgserver::control", groups = groups.len(), "pending primary moves updated");
+        }
+        PlannedWorkChange::WishWithShards { groups, shards } => {
+            info!(target: "cfgserver::control", groups = groups.len(), redis_clusters = shards.len(), "pending primary moves updated");
+        }
+        // Operators request these changes, and their requests are logged.
+        PlannedWorkChange::Switch(_) | PlannedWorkChange::Drain(_) | PlannedWorkChange::TakeOver { .. } => {}
+    }
+}
+
+fn members_step(group: &str, change: &MembersChange) {
+    match change {
+        MembersChange::Joined { address, .. } => {
+            info!(target: "cfgserver::control", %group, %address, "replica joined")
+        }
+        MembersChange::Left { address, .. } => info!(target: "cfgserver::control", %group, %address, "replica left"),
+        MembersChange::Restarted { address, .. } => {
+            info!(target: "cfgserver::control", %group, %address, "joining instance restarted")
+        }
+        MembersChange::Hold { why, .. } => {
+            warn!(target: "cfgserver::control", %group, %why, "instance changes on hold")
+        }
+        _ => info!(target: "cfgserver::control", %group, "instance changes updated"),
     }
 }
 
@@ -99,7 +172,7 @@ pub(super) fn maintenance(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
         let automatic = input.group.config.automatic;
         info!(
             target: "cfgserver::control", group = %input.group.name, failover = %automatic,
-            "automatic failover is off, no replica promoted; SENTINEL FAILOVER still works"
+            "automatic failover is off, no replica promoted; a manual failover still works"
         );
     }
 }

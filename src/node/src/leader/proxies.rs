@@ -24,7 +24,9 @@ pub(super) fn answer(shared: &LeaderState, request: ProxyRequest) -> Result<Writ
         ProxyRequest::News { node } => WriteReply::document(&registry.take_update(node, &state, now))?,
         ProxyRequest::Forget { address } => {
             if !registry.forget(&address, now) {
-                return Err(WriteError::Refused("No such proxy. CFG PROXIES lists them".to_owned()));
+                return Err(WriteError::Refused(
+                    "No such proxy. To list them: cfgserver status proxies".to_owned(),
+                ));
             }
             info!(target: "cfgserver::control", address, "proxy forgotten");
             WriteReply::Accepted

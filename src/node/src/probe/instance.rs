@@ -178,7 +178,7 @@ impl InstanceProbeTask {
         let (group, address) = (&self.probe.context().group.name, self.probe.address());
         match finding {
             ProbeLogEntry::Down(cause) => info!(
-                target: "cfgserver::probe", %group, %address, ?cause, last_error = self.probe.last_error(),
+                target: "cfgserver::probe", %group, %address, cause = cause.to_string(), last_error = self.probe.last_error(),
                 "instance considered down"
             ),
             ProbeLogEntry::Judged(verdict) => debug!(target: "cfgserver::probe", %group, %address, ?verdict, "judged"),

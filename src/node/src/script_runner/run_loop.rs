@@ -201,7 +201,7 @@ impl RunLoop {
             return;
         }
         if let Some(words) = self.queue.add(words, self.parts.clock.now()) {
-            warn!(target: "cfgserver::script", ?words, "script queue full, oldest script dropped");
+            warn!(target: "cfgserver::script", command = words.join(" "), "script queue full, oldest script dropped");
         }
     }
 }
@@ -236,12 +236,12 @@ impl RunLoop {
                 self.processes.push(Box::pin(async move { (id, child.wait().await) }));
             }
             Err(ScriptSpawnError::NoProcess(error)) => {
-                warn!(target: "cfgserver::script", ?words, %error, "script not started");
+                warn!(target: "cfgserver::script", command = words.join(" "), %error, "script not started");
                 self.script_error(words, NO_PROCESS, 0);
                 self.ended(id, ScriptExitStatus::Signal(NO_PROCESS));
             }
             Err(ScriptSpawnError::NoProgram(error)) => {
-                warn!(target: "cfgserver::script", ?words, %error, "script cannot be executed");
+                warn!(target: "cfgserver::script", command = words.join(" "), %error, "script cannot be executed");
                 self.ended(id, ScriptExitStatus::Code(NO_PROGRAM));
             }
         }
@@ -252,10 +252,10 @@ impl RunLoop {
         match self.queue.ended(id, end, now, self.period_ms(DebugPeriod::ScriptRetry)) {
             JobResult::Done => debug!(target: "cfgserver::script", ?id, "script succeeded"),
             JobResult::Retry(pause_ms) => {
-                info!(target: "cfgserver::script", ?id, ?end, retry_in_ms = pause_ms, "script failed, retrying");
+                info!(target: "cfgserver::script", end = end.to_string(), retry_in_ms = pause_ms, "script failed, retrying");
             }
             JobResult::Failed(words) => {
-                warn!(target: "cfgserver::script", ?words, ?end, "script failed, giving up");
+                warn!(target: "cfgserver::script", command = words.join(" "), end = end.to_string(), "script failed, giving up");
                 let (signal, code) = match end {
                     ScriptExitStatus::Signal(signal) => (signal, 0),
                     ScriptExitStatus::Code(code) => (0, code),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_api::commands::{LocalAction, RenderRandom};
+use cfgserver_api::commands::{LocalAction, PauseScope, RenderRandom};
 use cfgserver_api::view::Files;
 use cfgserver_io::{lock, random, telemetry};
 use cfgserver_model::resp::Reply;
@@ -23,7 +23,11 @@ impl ServerState {
                 info!(target: "cfgserver::server", client = peer, count, "connections closed by CLIENT KILL");
             }
             LocalAction::Pause { until, held } => {
-                info!(target: "cfgserver::server", client = peer, ms = until.since(now), ?held, "clients paused");
+                let mode = match held {
+                    PauseScope::Publish => "write",
+                    PauseScope::All => "all",
+                };
+                info!(target: "cfgserver::server", client = peer, ms = until.since(now), mode, "clients paused");
                 self.pauses.begin(until, held, now);
             }
             LocalAction::Unpause => self.pauses.end(),
@@ -58,7 +62,7 @@ impl ServerState {
             LocalAction::Configure(runtime_settings) => {
                 self.board.configure(&runtime_settings);
                 for setting in runtime_settings {
-                    info!(target: "cfgserver::server", client = peer, ?setting, "runtime setting changed");
+                    info!(target: "cfgserver::server", client = peer, setting = setting.to_string(), "runtime setting changed");
                     if let RuntimeSetting::Log(level) = setting {
                         telemetry::set_level(level);
                     }

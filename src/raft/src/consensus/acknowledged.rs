@@ -194,8 +194,8 @@ impl ConsensusCore {
         if forgot && !defects::is_on(Mutation::OlderCopyServes) {
             self.fail(NodeFailure::Refused(format!(
                 "this data directory is an older copy: node {peer} knows that this node had log entry {} and had voted in term {}, but \
-                 the directory has entry {end} and term {term}. Start the node with its newest data, or replace it: run CFG NODE REMOVE \
-                 {me} on another node, then start with an empty data directory, a new node id, and --join",
+                 the directory has entry {end} and term {term}. Start the node with its newest data, or replace it from another \
+                 node: cfgserver node replace {me}",
                 remembered.index,
                 remembered.term,
                 me = self.me

@@ -191,7 +191,9 @@ impl ConsensusCore {
                 Ok(()) => {}
                 Err(BootstrapBlocker::Refused(reason)) => return self.fail(NodeFailure::Refused(reason)),
                 Err(BootstrapBlocker::Nodes(missing)) if rounds.is_multiple_of(ROUNDS_PER_LINE) => {
-                    info!(target: "cfgserver::raft", ?missing, "waiting for the other bootstrap peers");
+                    let missing =
+                        Vec::from_iter(missing.iter().map(|(id, why)| format!("node {id}: {why}"))).join("; ");
+                    info!(target: "cfgserver::raft", missing, "waiting for the other bootstrap peers");
                 }
                 Err(BootstrapBlocker::Nodes(_)) => {}
             }

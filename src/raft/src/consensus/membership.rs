@@ -129,7 +129,7 @@ impl ConsensusCore {
         match self.await_caught_up(id, CATCH_UP_TIMEOUT).await {
             Err(WriteError::Refused(reason)) => {
                 return Err(refused(format!(
-                    "{reason}, and does not vote: add it again, or run CFG NODE REMOVE {id}"
+                    "{reason}, and does not vote: add it again, or run: cfgserver node remove {id}"
                 )));
             }
             result => result?,

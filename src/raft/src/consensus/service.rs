@@ -94,8 +94,7 @@ fn refuse_leader(index: u64, leader: NodeId) -> RpcErrorText {
     format!(
         "entry {index} in the log of the leader, node {leader}, differs from the one that this node has applied: a majority of the \
          cluster was started from older copies of its data and lacks acknowledged writes. This node keeps its data and stops. To \
-         continue without those writes, replace this node: run CFG NODE REMOVE on another node, then start with an empty data directory, \
-         a new node id, and --join"
+         continue without those writes, replace this node from another one: cfgserver node replace ID"
     )
 }
 

@@ -351,7 +351,7 @@ async fn begin(core: &Arc<ConsensusCore>) -> Result<(), StartError> {
             let (id, address) = (core.me, &core.node.address);
             warn!(
                 target: "cfgserver::raft", known, started_at = address,
-                "the cluster expects this node at a different address: start it there, or run CFG NODE MOVE {id} {address} on another node"
+                "the cluster expects this node at a different address: start it there, or run on another node: cfgserver node move {id} {address}"
             );
         }
         return Ok(());

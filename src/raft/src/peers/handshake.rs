@@ -62,7 +62,9 @@ pub enum HandshakeRefusal {
     #[error("cluster: node {id} belongs to another cluster, {cluster}")]
     Cluster { id: NodeId, cluster: ClusterId },
     /// A known node id is used with a different data directory.
-    #[error("incarnation: node id {id} is known with another data directory; a new node needs a new id")]
+    #[error(
+        "incarnation: node {id} has lost its data and cannot rejoin under this id. Replace it with: cfgserver node replace {id}"
+    )]
     Incarnation { id: NodeId },
     #[error("removed: node id {id} was removed from the cluster and is never used again")]
     Removed { id: NodeId },

@@ -55,7 +55,7 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     let is_busy = work.is_some_and(|work| work.batch.is_some());
     let busy = is_busy.then(|| {
         format!(
-            "slots of {name} are being migrated: cfgserver changes cancel {} closes them",
+            "slots of {name} are being migrated: cfgserver maintenance cancel {} closes them",
             shell::operand(name)
         )
     });

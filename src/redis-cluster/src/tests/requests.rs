@@ -85,7 +85,7 @@ const PROMOTE_4: &[ClusterTestCase] = &[
     ("its primary is dead", unelected, "refused: the primary of shard 1 is down: ..cfgserver redis-cluster promote h2:7004 --force"),
     ("a newer release", |b| b.info(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not replicate from.."),
     ("all reasons at once", |b| { b.switch(PlannedWorkMode::Paused); b.kill(2); b.info(4).loading = true },
-        "refused: planned work is paused..; h2:7002, the primary of shard 2, is not responding; h2:7004 is not in sync.."),
+        "refused: maintenance is paused..; h2:7002, the primary of shard 2, is not responding; h2:7004 is not in sync.."),
 ];
 
 #[rustfmt::skip]
@@ -116,7 +116,7 @@ const TAKEOVER: &[ClusterTestCase] = &[
         |b| { lose_majority(b); for node in [4, 5] { let info = b.info(node); (info.keys, info.primary_link_down_ms) = (0, None) } },
         "refused: too few of the dead primaries have a replica.."),
     ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "refused: no node of carts is responding.."),
-    ("paused", |b| { lose_majority(b); b.switch(PlannedWorkMode::Paused) }, "refused: planned work is paused.."),
+    ("paused", |b| { lose_majority(b); b.switch(PlannedWorkMode::Paused) }, "refused: maintenance is paused.."),
     ("new addresses", |b| (1..=6).for_each(|node| b.readdress(node)), "ok: 6 nodes with new addresses will be introduced to each other"),
 ];
 

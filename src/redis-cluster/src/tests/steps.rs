@@ -104,7 +104,7 @@ const MOVES: &[ClusterTestCase] = &[
     ("only cfgserver misses a voter", |b| { wish(b, 4); b.cut(2); b.advance(4_000) }, "..; 4 CLUSTER FAILOVER"),
     ("a voter is suspected", |b| { wish(b, 4); b.peer_line(3, 2).failing = FailureFlag::Suspected }, "wait: ..is flagged as failing by other nodes"),
     ("a slot is open", |b| { wish(b, 4); b.open(1, 7) }, "wait: shard 1: its slots are open or being migrated"),
-    ("paused", |b| { wish(b, 4); b.switch(PlannedWorkMode::Paused) }, "wait: planned work is paused.."),
+    ("paused", |b| { wish(b, 4); b.switch(PlannedWorkMode::Paused) }, "wait: maintenance is paused.."),
     ("observed", |b| { wish(b, 4); b.configure(|config| config.settings.push(Setting::Mode(GroupMode::Observe))) }, "wait: carts is in mode observe"),
     ("a drain", |b| b.drain(1), "record [moving taken]; 4 CLUSTER FAILOVER"),
     ("not to a drained host", |b| { b.drain(1); b.drain(2); b.cut(5) }, "wait: shard 1: h2:7004 is on a drained host"),
@@ -232,7 +232,7 @@ fn abandoned(bench: &mut MockCluster) {
 const RECOVERIES: &[ClusterTestCase] = &[
     ("never by itself", lose_majority, "rest"),
     ("without a vote", given_up, "record [moving recovery]; 4 CLUSTER FAILOVER TAKEOVER"),
-    ("not while paused", |b| { given_up(b); b.switch(PlannedWorkMode::Paused) }, "wait: planned work is paused.."),
+    ("not while paused", |b| { given_up(b); b.switch(PlannedWorkMode::Paused) }, "wait: maintenance is paused.."),
     ("then elections", taken_over, "wait: waiting for the other shards to elect their primaries"),
     ("then with a vote", |b| { taken_over(b); b.advance(2_000) }, "record [moving recovery]; 5 CLUSTER FAILOVER FORCE"),
     ("at once if the data is too old", |b| { taken_over(b); b.info(5).primary_link_down_ms = Some(60_000) }, "..; 5 CLUSTER FAILOVER FORCE"),

@@ -45,6 +45,15 @@ pub enum ScriptExitStatus {
     Signal(i32),
 }
 
+impl std::fmt::Display for ScriptExitStatus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Code(code) => write!(f, "exit code {code}"),
+            Self::Signal(signal) => write!(f, "signal {signal}"),
+        }
+    }
+}
+
 /// The queue's decision about a script whose process has exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobResult {

@@ -294,7 +294,8 @@ pub const LOADING: &str = "LOADING This node has not caught up with its cluster 
 pub const RING_AHEAD_OF_BACKUP: &str = "LOADING The cluster was restored from a backup that is older than the ring of this pool's proxies: keep that, and \
                           apply the present fleet file (cfgserver apply FILE --allow-key-moves POOL)";
 /// MONITOR: the group name is invalid.
-pub const INVALID_GROUP_NAME: &str = "ERR Invalid group name.";
+pub const INVALID_GROUP_NAME: &str =
+    "ERR Invalid group name: 1 to 255 bytes of printable ASCII without spaces or commas are needed";
 /// CLIENT TRACKING with more prefixes than one connection may have.
 pub const TRACKING_TOO_MANY_PREFIXES: &str = "ERR Too many prefixes on this connection";
 /// A write was not attempted, because no leader is reachable.
@@ -332,7 +333,7 @@ pub fn no_such_host(host: &[u8]) -> Reply {
 pub const INVALID_INSTANCE: &str = "ERR Invalid instance: ip:port is needed";
 /// CFG CHANGES, CFG DRAIN: a remote client has not authenticated with a password.
 pub const PLANNED_WORK_NEEDS_USER: &str =
-    "NOAUTH Planned work is for users who have logged in with a password, or for clients on the machine of the node";
+    "NOAUTH Maintenance needs a user: connect from the node's own host, or authenticate with a password";
 /// CFG CHANGES CANCEL: the group's split is past its cutover, and cannot be cancelled.
 pub const SPLIT_PAST_CUTOVER: &str =
     "ERR The group has become two, and both take writes: that cannot be cancelled, and goes on by itself";
@@ -341,7 +342,7 @@ pub const SPLIT_PAST_CUTOVER: &str =
 pub fn cannot_cancel_one_part(part: &[u8], whole: &[u8]) -> Reply {
     let (part, whole) = (echo(part), echo(whole));
     Reply::error(format!(
-        "ERR '{part}' is one of several parts of {whole}, which can only be cancelled together: cfgserver changes cancel {}",
+        "ERR '{part}' is one of several parts of {whole}, which can only be cancelled together: cfgserver maintenance cancel {}",
         shell::operand(&whole)
     ))
 }
@@ -353,10 +354,11 @@ pub fn use_undrain(host: &[u8]) -> Reply {
 }
 
 /// CFG BACKUP: a remote client has not authenticated with a password.
-pub const BACKUP_NEEDS_USER: &str = "NOAUTH A backup has passwords: it is for users who have logged in with one, or for clients on the machine of the node";
+pub const BACKUP_NEEDS_USER: &str =
+    "NOAUTH A backup contains passwords: connect from the node's own host, or authenticate with a password";
 /// CFG LOST: a remote client has not authenticated with a password.
 pub const LOST_NEEDS_USER: &str =
-    "NOAUTH Lost writes are for users who have logged in with a password, or for clients on the machine of the node";
+    "NOAUTH Lost writes contain data: connect from the node's own host, or authenticate with a password";
 /// CFG BACKUP: the node does not belong to a cluster yet.
 pub const NO_CLUSTER: &str = "ERR This node does not belong to a cluster yet";
 /// CFG READS: the address is not a replica of the group.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use cfgserver_model::text::count;
 use cfgserver_model::{Address, Group, RequiredCommand, Sightings};
 
 /// Maximum number of instances or users listed in a warning.
@@ -14,7 +15,8 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
     let quorum = group.config.quorum;
     if quorum as usize > electorate {
         warnings.push(format!(
-            "quorum {quorum} exceeds the number of nodes that judge ({electorate}): no automatic failover"
+            "quorum {quorum} exceeds the {}: no automatic failover",
+            count(electorate as u64, "voting node")
         ));
     }
     let (set, counts) = (group.config.down_after_ms, group.config.effective_down_after_ms());
@@ -106,7 +108,7 @@ mod tests {
     #[test]
     fn a_command_is_named_with_what_is_lost_without_it() {
         let lost = [RequiredCommand::PAUSE, RequiredCommand::FAILOVER].map(|permission| lost(&permission));
-        let pause = "CLIENT PAUSE (a planned failover may lose acknowledged writes)";
+        let pause = "CLIENT PAUSE (a switchover may lose acknowledged writes)";
         assert_eq!(lost, [pause, "FAILOVER"]);
     }
 

@@ -106,7 +106,10 @@ fn a_host_is_drained_under_writers_rebooted_and_gets_its_primaries_back() {
     let drain = ["drain", here, "--for", "1h", "--reason", "kernel update", "--yes"];
     let (code, text) = run(&cluster.nodes[0], &drain);
     assert_eq!(code, 1, "off in a new cluster: {text}");
-    let resume = format!("cfgserver changes --node 127.0.0.1:{} resume", cluster.nodes[0].port);
+    let resume = format!(
+        "cfgserver maintenance --node 127.0.0.1:{} resume",
+        cluster.nodes[0].port
+    );
     assert!(text.contains(&resume), "{text}");
     assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, String::new()));
 
@@ -177,7 +180,7 @@ fn assert_spreads(node: &Node, groups: &[Group]) {
     assert!(code == 2 && text.contains(&change), "{code} {text}");
     let (code, text) = run(node, &["balance", "--reason", "after the reboot", "--yes"]);
     assert!(
-        code == 0 && text.contains(&format!("{half} of {half} primaries moved")),
+        code == 0 && text.contains(&format!("moved {half} primaries")),
         "{code} {text}"
     );
     let is_back = |(number, group): &(usize, &Group)| node.primary_of(&group.name) == group.members[number % 2].port;

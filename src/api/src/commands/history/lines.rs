@@ -87,11 +87,14 @@ fn change(value: &ChangedValue, names: &[&Arc<str>], full: bool) -> String {
 }
 
 fn what(value: &ChangedValue) -> String {
-    let option = &value.option;
-    let texts = (
-        value.before.as_deref().map(readable),
-        value.after.as_deref().map(readable),
-    );
+    let is_of_cluster = value.kind == ObjectKind::Cluster;
+    let option = if is_of_cluster {
+        cluster_term(&value.option)
+    } else {
+        &value.option
+    };
+    let shown = |text: &str| readable(if is_of_cluster { cluster_term(text) } else { text });
+    let texts = (value.before.as_deref().map(shown), value.after.as_deref().map(shown));
     match (texts, value.change_kind()) {
         ((Some(text), None) | (None, Some(text)), ChangeKind::Object) => text,
         ((None, _), ChangeKind::Reset) => "reset".to_owned(),
@@ -101,6 +104,19 @@ fn what(value: &ChangedValue) -> String {
         ((Some(before), None), _) => format!("{option} {before} -> (none)"),
         ((None, Some(after)), _) => format!("{option} (none) -> {after}"),
         ((None, None), _) => format!("{option} changed"),
+    }
+}
+
+/// Translates a stored option or value of the cluster into the terms of the manual. The stored texts
+/// are replicated state and JSON values, so they cannot change.
+fn cluster_term(stored: &str) -> &str {
+    match stored {
+        "planned-work" => "maintenance",
+        "orders" => "role",
+        "given" => "active",
+        "not given" => "standby",
+        "given by a later generation" => "superseded",
+        other => other,
     }
 }
 

@@ -81,7 +81,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|config",
         usage: "[<pattern>]",
-        summary: "Returns the settings that differ between Redis instances, as JSON for cfgserver config. Secrets are not shown.",
+        summary: "Returns the settings that differ between Redis instances, as JSON for cfgserver redis-config. Secrets are not shown.",
         since: "0.2.0",
         // The command only reads, but is restricted like a change: it makes the leader connect to all instances.
         changes: cluster,

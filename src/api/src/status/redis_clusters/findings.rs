@@ -380,7 +380,8 @@ impl Findings<'_> {
             .filter(|_| input.snapshot.waits_ms >= STUCK_AFTER_MS && cluster.work.is_pending())
         {
             let (waited, name) = (format_duration(input.snapshot.waits_ms), shell::operand(&cluster.name));
-            let text = format!("has been waiting for {waited}: {why}. To cancel it: cfgserver changes cancel {name}");
+            let text =
+                format!("has been waiting for {waited}: {why}. To cancel it: cfgserver maintenance cancel {name}");
             self.note("cluster-work-held", "work".to_owned(), text);
         }
     }

@@ -159,7 +159,7 @@ impl Findings<'_> {
         let text = match halted.goal {
             SlotGoal::Close => halted.to_string(),
             _ => format!(
-                "{halted}. To continue: cfgserver changes resume {}",
+                "{halted}. To continue: cfgserver maintenance resume {}",
                 shell::operand(name)
             ),
         };
@@ -167,7 +167,7 @@ impl Findings<'_> {
             SlotWorkAbort::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),
             SlotWorkAbort::Failed(_) => {
                 let text = format!(
-                    "{text}. To leave it as is: cfgserver changes cancel {}",
+                    "{text}. To leave it as is: cfgserver maintenance cancel {}",
                     shell::operand(name)
                 );
                 self.problem(Problem::Halted, "a change was aborted", "slots".to_owned(), text);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cfgserver_api::status::{FleetStatus, GroupHealth, Health, ReplicationState};
 use cfgserver_api::view::SwitchCounts;
 use cfgserver_ctl::fleet_file::PlanDetail;
-use cfgserver_ctl::status::{StatusView, show, show_group};
+use cfgserver_ctl::status::{Screen, StatusView, show, show_group};
 use cfgserver_model::release::Release;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::{AutoFailover, GroupMode, NodeWarnings, Role, Setting, Timestamp, WriteRefusal};
@@ -56,6 +56,37 @@ fn the_tables_are_as_in_the_golden_file() {
 }
 
 #[test]
+fn every_view_fits_a_terminal_of_80_columns_and_loses_no_word() {
+    let screen = Screen {
+        width: 80,
+        height: 24,
+        has_colour: false,
+    };
+    let mut fleet = bad_night();
+    fleet.lose_primary("orders-server001", 15_000);
+    let (status, group) = (fleet.status(), fleet.group_status("orders-server001"));
+    let check = |format: &dyn Fn() -> String| {
+        let fitted = screen.render(format);
+        assert!(fitted.lines().all(|line| line.chars().count() <= 80), "{fitted}");
+        let words = Vec::from_iter(fitted.split_whitespace());
+        assert!(
+            format().split_whitespace().all(|word| words.contains(&word)),
+            "{fitted}"
+        );
+    };
+    for view in [
+        StatusView::Overview,
+        StatusView::Hosts,
+        StatusView::OneCopy,
+        StatusView::Replicas,
+        StatusView::Nodes,
+    ] {
+        check(&|| show(&status, &view, PlanDetail::Short));
+    }
+    check(&|| show_group(&group, &[]));
+}
+
+#[test]
 fn a_host_that_died_is_one_problem_and_its_groups_are_another() {
     let status = bad_night().status();
     assert_eq!(status.health, Health::Degraded);
@@ -68,7 +99,7 @@ fn a_host_that_died_is_one_problem_and_its_groups_are_another() {
     assert!(
         status.problems[0]
             .text
-            .contains("its 10 primaries were replaced within 3.1 s"),
+            .contains("its 10 primaries failed over in 3.1 s"),
         "{:?}",
         status.problems[0]
     );

@@ -108,7 +108,7 @@ impl Ineligible {
 /// What makes an operator's failover accept old data.
 macro_rules! accepted {
     ($why:literal) => {
-        concat!($why, " (SENTINEL FAILOVER name ALLOW-OLD-DATA accepts it)")
+        concat!($why, " (cfgserver failover GROUP --allow-old-data accepts it)")
     };
 }
 

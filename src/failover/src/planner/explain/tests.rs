@@ -108,9 +108,9 @@ fn all_causes_are_explained() {
         "node 1 (leads): down; reaches 10.0.0.2:6379, 10.0.0.3:6379",
         "node 2: down; reaches no replica",
         "node 3: no vote received",
-        "node 1 sees 10.0.0.1:6379: down for 1500 ms, master, offset 100, 1 keys 0 ms ago",
-        "replica 10.0.0.2:6379: up, replica, offset 100, 1 keys 0 ms ago; would be promoted",
-        "replica 10.0.0.3:6379: up, replica, offset 100, 1 keys 0 ms ago; cannot be promoted: loading its data",
+        "node 1 sees 10.0.0.1:6379: down for 1500 ms, master, offset 100, 1 key 0 ms ago",
+        "replica 10.0.0.2:6379: up, replica, offset 100, 1 key 0 ms ago; would be promoted",
+        "replica 10.0.0.3:6379: up, replica, offset 100, 1 key 0 ms ago; cannot be promoted: loading its data",
     ];
     assert_eq!(case.lines(), expected);
 }
@@ -131,7 +131,7 @@ fn the_next_attempt_is_explained_for_each_cause() {
     case.group.config.automatic = AutoFailover::Off;
     assert_eq!(
         case.line("next attempt"),
-        "next attempt: after SENTINEL SET g failover on"
+        "next attempt: after cfgserver group resume g"
     );
     case.group.config.automatic = AutoFailover::On;
     case.tally.down = 1;

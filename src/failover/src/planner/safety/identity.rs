@@ -42,7 +42,7 @@ pub(crate) fn identify(
         return Identity::Unrelated(why);
     }
     if is_unknown_in_strict_group(group, address, member, &info.run_id) {
-        return Identity::Unrelated("unknown run id (SENTINEL SET name identity open accepts it)".into());
+        return Identity::Unrelated("unknown run id (cfgserver group set GROUP identity=open accepts it)".into());
     }
     if let Some(other) = data_owner(group, elsewhere, address, member, info) {
         return unrelated(&format!("{} '{other}'", Quarantine::DATA_OF_GROUP));

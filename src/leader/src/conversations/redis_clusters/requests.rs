@@ -47,7 +47,11 @@ pub(crate) async fn request(
         let found = ask_about_slots(context, &state, cluster, &picture, &request.action).await;
         let (plan, work) = {
             let (input, known) = (step_input(context, &state, cluster, &picture), context.redis_clusters());
-            check_request(&input, &request.action, (context.node(), &known.reports), &found)
+            let (mut plan, work) = check_request(&input, &request.action, (context.node(), &known.reports), &found);
+            if request.check {
+                plan.make_dry_run(&input, &work);
+            }
+            (plan, work)
         };
         if !request.check && !plan.refused.is_empty() {
             let reasons = plan.refused.join("; ");
@@ -62,8 +66,9 @@ pub(crate) async fn request(
         };
         let name = name.clone();
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::RedisCluster { name, change }).await? {
-            let (action, reason) = (&request.action, &request.reason);
-            info!(target: "cfgserver::control", revision, redis_cluster = plan.name, ?action, reason, "operation started");
+            let (action, reason) = (request.action.name(), &request.reason);
+            let steps = plan.lines.join("; ");
+            info!(target: "cfgserver::control", revision, redis_cluster = plan.name, action, steps, reason, "operation started");
             return WriteReply::document(&plan);
         }
     }

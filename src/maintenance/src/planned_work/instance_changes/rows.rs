@@ -1,6 +1,6 @@
 //! Status of membership changes, as shown by `CFG CHANGES`.
 
-use cfgserver_model::text::{count_are, data_size, format_duration, format_size_progress};
+use cfgserver_model::text::{count_are, data_size, format_duration, format_size_progress, shell};
 use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Membership, Revision, Role, Timestamp, is_default};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
@@ -172,7 +172,10 @@ impl MembersRow {
             format!("next: {}", next.join(", ")),
         ];
         lines.extend(self.waits.iter().map(|why| self.held_line(why)));
-        lines.push(format!("to cancel: CFG CHANGES CANCEL {}", self.group));
+        lines.push(format!(
+            "to cancel: cfgserver maintenance cancel {}",
+            shell::operand(&self.group)
+        ));
         lines
     }
 

@@ -11,10 +11,10 @@ use cfgserver_state::{Regions, State};
 use serde::{Deserialize, Serialize};
 
 use super::StayingGroups;
-use crate::planned_work::goals::{check_group, goal_deadline, refusals};
+use crate::planned_work::goals::{check_group, goal_deadline, move_blockers};
 use crate::planned_work::instances::GroupView;
 use crate::planned_work::placement::may_lead;
-use crate::planned_work::plan::{by_restarts, proxies_follow};
+use crate::planned_work::plan::{by_restarts, on_hold_line, proxies_follow};
 use crate::planned_work::watch::fleet::GroupedReasons;
 use crate::planned_work::{FleetObservations, InstanceSettings};
 
@@ -26,6 +26,9 @@ pub struct SwitchPlan {
     pub to: String,
     /// Blockers that currently prevent all moves.
     pub refused: Vec<String>,
+    /// In a dry run: why the operation cannot start yet, if maintenance is disabled or paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_hold: Option<String>,
     /// Number of groups whose primary moves.
     pub moves: u64,
     /// Groups that cannot move, keyed by reason. If there are any, nothing moves without `PARTLY`.
@@ -125,7 +128,8 @@ pub fn check_switch(
     plan.nodes = (here.count() as u64, state.nodes().len() as u64);
     // Changing only the decider of joined pools moves no primary and pauses no write, so it needs no preflight checks.
     if plan.joined.is_empty() || !wishes.is_empty() {
-        plan.refused = refusals(state, &moving, seen, times.wall);
+        let blockers = move_blockers(state, &moving, seen, times.wall, request.check);
+        (plan.refused, plan.on_hold) = (blockers.refused, blockers.on_hold);
     }
     (plan, wishes)
 }
@@ -268,11 +272,13 @@ impl SwitchPlan {
         if here * 2 <= all && !self.to.is_empty() {
             let others = count(all - here, "node");
             lines.push(format!(
-                "  {here} of {} are {there}: without the other {others}, no failover would be possible there",
-                count(all, "node")
+                "  {here} of {} {} {there}: without the other {others}, no failover would be possible there",
+                count(all, "node"),
+                if here == 1 { "is" } else { "are" }
             ));
         }
         lines.extend(self.staying().into_iter().map(|line| format!("! {line}")));
+        lines.extend(on_hold_line(self.on_hold.as_deref()));
         lines
     }
 }

@@ -17,7 +17,7 @@ use super::StayingGroups;
 use crate::planned_work::instances::GroupView;
 use crate::planned_work::placement::GroupSightings;
 use crate::planned_work::watch::fleet::GroupedReasons;
-use crate::planned_work::{FleetObservations, WaitReason};
+use crate::planned_work::{FleetObservations, WaitReason, on_hold_line};
 
 /// How long a takeover lets groups whose primaries are down fail over out of the lost region.
 const TAKEOVER_MS: DurationMs = 60 * 60_000;
@@ -30,6 +30,9 @@ pub struct TakeoverPlan {
     pub lost: String,
     /// Blockers that prevent the takeover.
     pub refused: Vec<String>,
+    /// In a dry run: why the operation cannot start yet, if the cluster is on standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_hold: Option<String>,
     /// Number of groups that get a primary in the target region.
     pub groups: u64,
     /// Joined pools whose side in the target region becomes the decider.
@@ -136,10 +139,12 @@ pub fn check_takeover(
         plan.unseen_ms = plan.unseen_ms.max(unseen_ms);
     }
     if state.header().standing.is_observe_only() {
-        plan.refused.push(
-            "this cluster has been in observe-only mode since it was restored or recovered: cfgserver changes resume"
-                .to_owned(),
-        );
+        let why = "this cluster has been on standby since it was restored or recovered. Activate it with: cfgserver maintenance resume";
+        if request.check {
+            plan.on_hold = Some(why.to_owned());
+        } else {
+            plan.refused.push(why.to_owned());
+        }
     }
     if let Some(first) = answering.first() {
         plan.refused.push(format!(
@@ -215,8 +220,13 @@ impl TakeoverPlan {
                 .collect();
         }
         let mut lines = vec![format!(
-            "{} would fail over to {to}. Their primaries in {lost} have all been unreachable, for up to {}.",
+            "{} would fail over to {to}. {} unreachable for up to {}.",
             count(self.groups, "group"),
+            if self.groups == 1 {
+                format!("Its primary in {lost} has been")
+            } else {
+                format!("Their primaries in {lost} have all been")
+            },
             format_duration(self.unseen_ms)
         )];
         let when = format_duration(self.behind_since_ms);
@@ -245,6 +255,7 @@ impl TakeoverPlan {
         lines.extend(stays.map(|line| format!("! {line}")));
         let hindered = GroupedReasons(self.hindered.clone()).lines().into_iter();
         lines.extend(hindered.map(|line| format!("! {line}")));
+        lines.extend(on_hold_line(self.on_hold.as_deref()));
         lines
     }
 }

@@ -1,5 +1,6 @@
 //! Cleanup after a split: decides which keys a group deletes, one batch at a time.
 
+use cfgserver_model::text::shell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -83,8 +84,8 @@ pub(super) fn lacks_data(state: &State, group: &Group, seen: &BTreeMap<Address, 
     (state.half_data(group) == Some(HalfData::Lost)).then(|| {
         let name = &group.name;
         let way = match state.former_primary(group) {
-            Some(former) => format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA reverts to the data on {former}"),
-            None => format!("CFG CHANGES RESUME {name} continues with its current data"),
+            Some(former) => format!("To revert to the data on {former}: cfgserver failover {}", shell::operand_with(name, "--allow-old-data")),
+            None => format!("To continue with its current data: cfgserver maintenance resume {}", shell::operand(name)),
         };
         format!(
             "{primary} was restarted, and its replication history does not show that it still has its data. The other half has those \

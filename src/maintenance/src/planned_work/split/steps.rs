@@ -1,5 +1,6 @@
 //! Computes the next steps of splits.
 
+use cfgserver_model::text::shell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{Pool, PoolName, Split, SplitStage};
@@ -185,7 +186,11 @@ impl PlannedWorkReconciler {
         let seen = fleet.seen.sightings(group.id);
         for address in &split.instances {
             if !group.members.contains_key(address) {
-                let why = format!("is not an instance of {0}: CFG REPLICA ADD {0} {address}", group.name);
+                let why = format!(
+                    "is not an instance of {}: cfgserver replica add {} {address}",
+                    group.name,
+                    shell::operand(&group.name)
+                );
                 looked.reasons.add(address, why);
             } else if let Some(fault) = incomplete_data_reason(&group, &seen, *address) {
                 looked.reasons.add(address, fault);

@@ -340,7 +340,7 @@ fn the_former_primary_keeps_the_last_copy_however_many_keys_the_emptied_one_has(
     assert_eq!(parted.visited(put_aside()), []);
     let waits = parted.waits();
     assert!(
-        waits.contains("SENTINEL FAILOVER g ALLOW-OLD-DATA TO 10.0.0.1:6379"),
+        waits.contains("cfgserver failover g --allow-old-data --to 10.0.0.1:6379"),
         "{waits}"
     );
     let mut well = Parted::new();
@@ -420,7 +420,7 @@ fn no_half_deletes_the_last_copy_of_the_other() {
     parted.is_emptied("n", NEW);
     assert_eq!(cleans(&mut parted), 0);
     let waits = parted.waits();
-    assert!(waits.contains("CFG CHANGES RESUME n"), "{waits}");
+    assert!(waits.contains("cfgserver maintenance resume n"), "{waits}");
     let mut down = followed();
     down.seen.remove(&NEW);
     assert_eq!(cleans(&mut down), 0, "it may be back without its data");

@@ -104,7 +104,7 @@ impl fmt::Display for MoveBackoff {
         let (next, group) = (until(self.next, self.wall), &self.group);
         write!(
             f,
-            "{attempts} switchovers were aborted ({why}); on hold {next}. To retry now: cfgserver changes resume {}",
+            "{attempts} switchovers were aborted ({why}); on hold {next}. To retry now: cfgserver maintenance resume {}",
             shell::operand(group)
         )
     }

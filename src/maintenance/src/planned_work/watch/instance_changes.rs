@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 use cfgserver_failover::planner::{self, FleetLookup};
 use cfgserver_model::replies::QueryError;
-use cfgserver_model::text::count;
+use cfgserver_model::text::{count, shell};
 use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, MissingKeys, OrderBy, Role, Verdict};
 use cfgserver_state::{HalfData, MembersChange};
 
@@ -280,8 +280,8 @@ impl PlannedWorkReconciler {
             JoinProgress::Syncing { from, .. } if broken >= BROKEN_COPIES_MAX => {
                 let why = format!(
                     "{address} failed {broken} full resyncs from {from}: see their logs; a common cause is client-output-buffer-limit on \
-                     {from}. Then run CFG CHANGES RESUME {}",
-                    group.name
+                     {from}. Then run: cfgserver maintenance resume {}",
+                    shell::operand(&group.name)
                 );
                 let (why, copying) = (why.into(), self.outsiders.copying(group, membership));
                 self.outsiders.copies.remove(&address);
@@ -657,12 +657,13 @@ fn has_more_than_primary(
     has_more.then(|| {
         let (name, keys, left) = (&group.name, count(info.keys, "key"), known.keys);
         let back = match is_former {
-            true => format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA TO {address} reverts to those keys, "),
+            true => format!("To revert to those keys: cfgserver failover {}. ", shell::operand_with(name, &format!("--allow-old-data {}", shell::option("--to", address)))),
             false => String::new(),
         };
         format!(
             "{address} holds {keys}, but the primary {primary} holds {left}: was the primary restarted without its data? \
-             {back}CFG REPLICA ADD {name} {address} DISCARD-DATA discards the data on {address}"
+             {back}To discard the data on {address}: cfgserver replica add --discard-data {} {address}",
+            shell::operand(name)
         )
     })
 }

@@ -276,7 +276,7 @@ fn a_move_that_keeps_failing_rests_longer_each_time_under_any_leader_until_it_is
         waits[1],
         "g: the last switchover was aborted (a client blocks it) and will be retried"
     );
-    let held = "g: 3 switchovers were aborted (a client blocks it); on hold until 00:03 UTC. To retry now: cfgserver changes resume g";
+    let held = "g: 3 switchovers were aborted (a client blocks it); on hold until 00:03 UTC. To retry now: cfgserver maintenance resume g";
     assert_eq!(waits[2], held);
     for _ in 0..6 {
         drained.fails();

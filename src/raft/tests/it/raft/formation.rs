@@ -75,7 +75,7 @@ async fn an_empty_node_under_a_known_id_is_refused() {
     let mut plan = lost.kill().await;
     plan.store = Arc::new(MemoryStore::new());
     let refused = reason(TestNode::start(plan, listen_again(&address).await).await);
-    assert!(refused.contains("known with another data directory"), "{refused}");
+    assert!(refused.contains("has lost its data and cannot rejoin"), "{refused}");
     for node in nodes {
         node.kill().await;
     }

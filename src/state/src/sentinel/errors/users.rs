@@ -77,8 +77,7 @@ pub fn no_such_user(name: &[u8]) -> Reply {
 // The errors below do not exist in Sentinel.
 
 /// In protected mode: a remote client attempted a change without authenticating.
-pub const PROTECTED: &str = "NOAUTH Clients on other machines may only read until they have logged in with a password: \
-                             this node runs in protected mode";
+pub const PROTECTED: &str = "NOAUTH Protected mode: connect from the node's own host, or authenticate.";
 /// Added to the protocol error of a remote client whose request may have been too large for protected mode.
 pub const PROTECTED_LIMITS: &str =
     "in protected mode, a request above 64 KiB or an argument above 16 KiB needs a password";

@@ -189,7 +189,7 @@ fn copies_that_break_off_hold_the_group_until_an_operator_resumes_it() {
     assert_eq!(moving.visited(NEW, detached.clone()), [], "it is held");
     let row = moving.watch.outsiders.rows[0].clone();
     assert!(
-        row.phase == MembersPhase::Held && row.waits[0].contains("CFG CHANGES RESUME g"),
+        row.phase == MembersPhase::Held && row.waits[0].contains("cfgserver maintenance resume g"),
         "{row:?}"
     );
     moving.changes(MembersChange::Resume);
