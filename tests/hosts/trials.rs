@@ -25,7 +25,7 @@ const OPERATE: [&str; 13] = [
 ];
 
 pub(crate) fn all() -> Vec<Trial> {
-    let guides = guides::ALL.map(|(name, _)| trial(&format!("guides::moving_from_{name}"), &[guides::WORD, name]));
+    let guides = guides::ALL.map(|(name, _)| trial(&format!("guides::{name}"), &[guides::WORD, name]));
     let mut trials = Vec::from(guides);
     trials.push(trial("operate::first_rounds", &OPERATE));
     trials

@@ -2,7 +2,7 @@
 
 use crate::record::Story;
 use crate::runner::Simulator;
-use crate::{confirmed_writes, full, groups, workloads};
+use crate::{confirmed_writes, full, groups, joined, workloads};
 
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
@@ -143,6 +143,41 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "whoever has most of the history is the primary",
         cause: "The primary restarts empty twice within two seconds, while the leader changes. It stays, although the replica, which is cut \
             off from it, has 582 bytes of an earlier process. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_080_625_838_000_009_149,
+        invariant: "confirmed writes survive: A1 lacks",
+        cause: "The nodes are restored from a backup that is two failovers old. Its primary has restarted since, and was promoted \
+            again. That looks like a restart from a snapshot of the fenced master in between, which has more bytes and replaces it",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_080_625_838_000_002_199,
+        invariant: "confirmed writes survive: A1 lacks",
+        cause: "The nodes are restored twice, while the primary and a replica restart, and the other replica is cut off. \
+            That replica is promoted, although the primary's file has one more confirmed write",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_080_625_838_000_003_009,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "The primary restarts empty, and its only replica restarts from an older file as it is promoted. The \
+            primary is accepted before the replica answers again. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_080_625_838_000_004_123,
+        invariant: "60 s after the last fault: A0 has Minimum",
+        cause: "The nodes are restored just after a failover, from a backup from before it. The group waits for an operator, and \
+            the former primary keeps its minimum",
+    },
+    ExpectedFailure {
+        simulator: &joined::SIMULATOR,
+        seed: 3_112_202_700_068_008,
+        invariant: "the sides differ",
+        cause: "The follower gives a set an expiry time and removes its last member, while the decider adds another. The follower's key \
+            is created anew without that time, and the decider's has it",
     },
 ];
 

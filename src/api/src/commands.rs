@@ -65,6 +65,7 @@ pub use dispatch::{dispatch, permission_error};
 pub use effect::{DeferredReply, Effect, LocalAction, PauseScope, RANDOM_BYTES, Render, RenderRandom};
 pub use metrics::prepare_metrics;
 pub use session::Session;
+pub use settings::check_setting;
 pub use spec::{ChangeScope, ChannelArguments, Spec, is_replicated};
 pub use status::sample_load;
 pub use table::table;

@@ -16,13 +16,13 @@ use crate::{EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = "\
 Examples:
-  cfgserver changes                   # show pending maintenance operations
-  cfgserver changes --watch           # watch them until all have finished
-  cfgserver changes orders-17         # show one group only
-  cfgserver changes pause --for 2h    # start no further steps; failovers continue
-  cfgserver changes resume            # also needed once to enable maintenance in a new cluster
-  cfgserver changes resume orders-17  # retry a blocked group
-  cfgserver changes cancel orders-17  # keep the group's current instances
+  cfgserver maintenance                   # show pending maintenance operations
+  cfgserver maintenance --watch           # watch them until all have finished
+  cfgserver maintenance orders-17         # show one group only
+  cfgserver maintenance pause --for 2h    # start no further steps; failovers continue
+  cfgserver maintenance resume            # also enables maintenance in a cluster made without init
+  cfgserver maintenance resume orders-17  # retry a blocked group
+  cfgserver maintenance cancel orders-17  # keep the group's current instances
 
 Exit codes: 0 nothing pending, 2 operations pending, 1 refused or failed, 64 invalid command line.";
 
@@ -165,6 +165,7 @@ pub(super) fn read_region(line: RegionArgs, variables: EnvVars) -> Result<Invoca
                 about: Some(StatusView::Regions),
                 full: true,
                 json: line.json,
+                ..StatusOptions::default()
             };
             Ok(invocation_with_nodes(nodes, move |nodes| status::run(&options, nodes)))
         }

@@ -21,48 +21,60 @@ const INITIAL_PASSWORD: &str = "CFGSERVER_INITIAL_PASSWORD";
 impl Layer {
     /// Parses settings from the content of a TOML file. `path` is only used in error messages.
     ///
-    /// Values are parsed as on the command line, so a number may be quoted. Keys are
-    /// case-insensitive and may use `_` for `-`.
+    /// Values are parsed as on the command line, so a number may be quoted.
     pub fn from_toml(content: &[u8], path: &Path) -> anyhow::Result<Self> {
-        let refuse = |line: usize, fault: String| anyhow!("{} line {line}: {fault}", path.display());
-        let text = text::read(content).map_err(|error| refuse(error.line, error.to_string()))?;
-        let line_of = |at: usize| 1 + text[..at.min(text.len())].matches('\n').count();
-        let table = DeTable::parse(&text).map_err(|error| {
-            let line = line_of(error.span().map_or(0, |span| span.start));
-            let mut fault = error.message().replace('\n', " ");
-            if let Some(reason) = text.lines().nth(line - 1).and_then(text::diagnose_line) {
-                fault += &format!(" ({reason})");
-            }
-            refuse(line, fault)
-        })?;
-        let mut entries: Vec<_> = table.into_inner().into_iter().collect();
-        entries.order_by_key(|(key, _)| key.span().start);
         let mut layer = Self::default();
-        let mut given = Vec::new();
-        for (key, value) in entries {
-            let refuse = |fault| refuse(line_of(key.span().start), fault);
-            let name = key.get_ref().to_ascii_lowercase().replace('_', "-");
-            if !Self::names().contains(&name) {
-                let known = Self::names().join(", ");
-                return Err(refuse(format!(
-                    "unknown field `{}`, expected one of {known}",
-                    key.get_ref()
-                )));
-            }
-            if given.contains(&name) {
-                return Err(refuse(format!("duplicate key: {name} is given twice")));
-            }
-            let value =
-                argument(value.get_ref()).ok_or_else(|| refuse(format!("{name}: expected a string or a number")))?;
-            layer = Self::of_option(&name, OsStr::new(&value)).map_err(refuse)?.over(layer);
-            given.push(name);
-        }
+        read_entries(content, path, &Self::names(), |name, value| {
+            let value = argument(value).ok_or_else(|| format!("{name}: expected a string or a number"))?;
+            layer = Self::of_option(name, OsStr::new(&value))?.over(std::mem::take(&mut layer));
+            Ok(())
+        })?;
         Ok(layer)
     }
 }
 
+/// Passes each entry of a flat TOML file to `take`. Keys are case-insensitive and may use `_` for `-`.
+pub(super) fn read_entries(
+    content: &[u8],
+    path: &Path,
+    names: &[String],
+    mut take: impl FnMut(&str, &DeValue<'_>) -> Result<(), String>,
+) -> anyhow::Result<()> {
+    let refuse = |line: usize, fault: String| anyhow!("{} line {line}: {fault}", path.display());
+    let text = text::read(content).map_err(|error| refuse(error.line, error.to_string()))?;
+    let line_of = |at: usize| 1 + text[..at.min(text.len())].matches('\n').count();
+    let table = DeTable::parse(&text).map_err(|error| {
+        let line = line_of(error.span().map_or(0, |span| span.start));
+        let mut fault = error.message().replace('\n', " ");
+        if let Some(reason) = text.lines().nth(line - 1).and_then(text::diagnose_line) {
+            fault += &format!(" ({reason})");
+        }
+        refuse(line, fault)
+    })?;
+    let mut entries: Vec<_> = table.into_inner().into_iter().collect();
+    entries.order_by_key(|(key, _)| key.span().start);
+    let mut given = Vec::new();
+    for (key, value) in entries {
+        let refuse = |fault| refuse(line_of(key.span().start), fault);
+        let name = key.get_ref().to_ascii_lowercase().replace('_', "-");
+        if !names.contains(&name) {
+            let known = names.join(", ");
+            return Err(refuse(format!(
+                "unknown field `{}`, expected one of {known}",
+                key.get_ref()
+            )));
+        }
+        if given.contains(&name) {
+            return Err(refuse(format!("duplicate key: {name} is given twice")));
+        }
+        take(&name, value.get_ref()).map_err(refuse)?;
+        given.push(name);
+    }
+    Ok(())
+}
+
 /// Converts a TOML value to a command-line argument. Returns `None` for an unsupported type.
-fn argument(value: &DeValue<'_>) -> Option<String> {
+pub(super) fn argument(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
         DeValue::Integer(number) => {

@@ -1,4 +1,4 @@
-//! Options and help of `cfgserver fleet`.
+//! Options and help of `cfgserver fake-fleet`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,8 +14,8 @@ use crate::{Invocation, UsageError};
 pub(super) const HELP: &str = "\
 Instance m of group g listens on 127.<NETWORK + m>.<g / 250>.<g % 250 + 1>:PORT. Instance 0 starts as the primary.
 
-    cfgserver fleet --groups 1000 --control 127.0.0.1:7999 &
-    cfgserver fleet --groups 1000 --list 2 | redis-cli -p 26379
+    cfgserver fake-fleet --groups 1000 --control 127.0.0.1:7999 &
+    cfgserver fake-fleet --groups 1000 --list 2 | redis-cli -p 26379
     redis-cli -p 7999 FLEET KILL primaries 0-99
     redis-cli -p 7999 FLEET STATUS
     redis-cli -p 7999 FLEET HELP

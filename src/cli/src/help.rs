@@ -9,40 +9,50 @@ use clap::{Command, CommandFactory};
 use crate::{CommandLine, UsageError};
 
 /// The sections of the `--help` overview, each with its subcommands.
-const GROUPS: [(&str, &[&str]); 4] = [
+const GROUPS: [(&str, &[&str]); 5] = [
     (
-        "Inspection commands",
+        "Daily commands",
         &[
-            "status", "changes", "history", "lost", "config", "plan", "export", "help",
-        ],
-    ),
-    (
-        "Management commands",
-        &[
+            "status",
+            "group",
+            "replica",
             "failover",
             "drain",
             "undrain",
+            "maintenance",
+            "history",
+            "lost",
+            "node",
+            "user",
+        ],
+    ),
+    (
+        "Setup commands",
+        &["init", "import", "export", "plan", "apply", "check-config"],
+    ),
+    (
+        "Fleet commands",
+        &[
             "balance",
+            "redis-config",
+            "split",
+            "forget-proxy",
             "redis-cluster",
             "region",
             "joined",
-            "apply",
-            "split",
-            "import",
-            "forget-proxy",
         ],
     ),
     (
         "Services and tools",
         &[
             "serve",
-            "check-config",
             "run",
             "agent",
             "keeper",
-            "fleet",
+            "fake-fleet",
             "completions",
             "man",
+            "help",
         ],
     ),
     (
@@ -56,11 +66,11 @@ const GROUPS: [(&str, &[&str]); 4] = [
 const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver --version", &["version"]),
     ("cfgserver status", &["check", "get", "health", "info", "show", "state"]),
-    ("cfgserver status groups", &["group", "groups", "list", "ls", "masters"]),
+    ("cfgserver group list", &["groups", "list", "ls", "masters"]),
     ("cfgserver status hosts", &["host", "hosts"]),
     (
-        "cfgserver status nodes",
-        &["cluster", "leader", "members", "node", "nodes", "peers"],
+        "cfgserver node list",
+        &["cluster", "leader", "members", "nodes", "peers"],
     ),
     ("cfgserver status pools", &["pool", "pools"]),
     ("cfgserver status proxies", &["proxies", "proxy"]),
@@ -70,25 +80,26 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
         "cfgserver failover GROUP",
         &["elect", "move", "promote", "reelect", "switch"],
     ),
-    (
-        "cfgserver drain HOST --for TIME",
-        &["evacuate", "maintenance", "reboot"],
-    ),
+    ("cfgserver drain HOST --for TIME", &["evacuate", "reboot"]),
     ("cfgserver balance", &["rebalance"]),
     ("cfgserver region takeover REGION", &["takeover"]),
-    ("cfgserver changes cancel GROUP", &["abort", "cancel"]),
-    ("cfgserver changes pause", &["pause"]),
-    ("cfgserver changes resume", &["continue", "resume", "unpause"]),
+    ("cfgserver maintenance cancel GROUP", &["abort", "cancel"]),
+    ("cfgserver maintenance pause", &["pause"]),
+    ("cfgserver maintenance resume", &["continue", "resume", "unpause"]),
     ("cfgserver history", &["audit", "events", "log", "logs"]),
     ("cfgserver plan FILE", &["diff"]),
     ("cfgserver import FILE", &["migrate", "sentinel"]),
     ("cfgserver serve", &["daemon", "server", "start"]),
-    ("cfgserver serve --join HOST", &["join"]),
-    ("cfgserver reset-password", &["passwd", "password"]),
+    ("cfgserver node add HOST", &["join"]),
     (
-        "redis-cli -p 26379 SENTINEL MONITOR GROUP IP PORT QUORUM",
-        &["add", "monitor"],
+        "cfgserver init --peers HOST,HOST,HOST",
+        &["bootstrap", "create", "setup"],
     ),
+    ("cfgserver group remove GROUP", &["delete", "remove", "rm"]),
+    ("cfgserver group set GROUP KEY=VALUE", &["set"]),
+    ("cfgserver user list", &["acl", "users"]),
+    ("cfgserver reset-password", &["passwd", "password"]),
+    ("cfgserver group add GROUP HOST:PORT", &["add", "monitor"]),
 ];
 
 /// Returns the clap command, with a help template that lists the subcommands by section.
@@ -153,7 +164,7 @@ mod tests {
         assert_eq!(grouped.into_iter().collect::<BTreeSet<_>>(), all);
         let help = super::program().render_help().to_string();
         for line in [
-            "Inspection commands:\n  status ",
+            "Daily commands:\n  status ",
             "\n\nBackup and recovery commands:\n  backup ",
             "\n\nOptions:\n",
             "--config",

@@ -240,7 +240,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
         tls: TlsArgs::default(),
     };
     let (mut to, _) = nodes(named, node_variables(&variables))?;
-    to.login.tls = to_tls;
+    to.login.tls = to_tls.or(to.login.tls);
     let mut environment = PrefixedEnv::read("CFGSERVER_IMPORT_", variables)?;
     let origin = match (file, line.from, mode) {
         (Some(file), _, _) => ImportOrigin::File(file),

@@ -8,7 +8,7 @@ use cfgserver_model::Address;
 use clap::Args;
 
 use crate::log_args::LogArgs;
-use crate::nodes::{NodesArgs, nodes};
+use crate::nodes::{NodesArgs, nodes_of_service};
 use crate::run::run_keeper;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
@@ -48,7 +48,7 @@ pub(super) struct KeeperArgs {
 
 pub(super) fn read(mut line: KeeperArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let tls = line.nodes.tls.load_server_tls()?;
-    let (nodes, _) = nodes(line.nodes, variables)?;
+    let (nodes, _) = nodes_of_service(line.nodes, variables)?;
     let listen = Address {
         ip: line.listen.ip(),
         port: line.listen.port(),

@@ -13,6 +13,7 @@ use anyhow::anyhow;
 use cfgserver_failover::detection::Probing;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_io::tls::AuthClients;
+use cfgserver_model::access::PasswordHash;
 use cfgserver_model::{CollectMap, HostPort, Networks};
 use cfgserver_node::{ReadPolicy, RunScripts};
 use cfgserver_raft::peers::RoundTrip;
@@ -93,6 +94,12 @@ layer! {
         /// the cluster has a user or password [default: none]
         #[arg(long, value_name = "FILE")]
         pub initial_password_file: Option<PathBuf>,
+        /// SHA-256 of the password of a first user, admin. Ignored once the cluster has a user or password [default: none]
+        #[arg(long, value_name = "HEX", value_parser = password_hash)]
+        pub initial_admin_hash: Option<PasswordHash>,
+        /// Enable maintenance in a new cluster, without cfgserver maintenance resume [default: no]
+        #[arg(long, value_name = "YES|NO")]
+        pub initial_maintenance: Option<YesNo>,
         /// Address to listen on for TLS connections only. Without --listen, the node listens only here [default: none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub tls_listen: Option<SocketAddr>,
@@ -258,6 +265,10 @@ fn as_typed(argument: &Arg, value: &OsStr) -> OsString {
     }
 }
 
+fn password_hash(text: &str) -> Result<PasswordHash, String> {
+    PasswordHash::parse(&text.to_ascii_lowercase()).ok_or_else(|| "expected 64 hexadecimal digits".to_owned())
+}
+
 fn ip_port(text: &str) -> Result<SocketAddr, String> {
     text.parse()
         .map_err(|_| format!("'{text}' is not IP:PORT, such as 127.0.0.1:26379 or [::1]:26379"))
@@ -332,10 +343,12 @@ mod tests {
                 "strict-sentinel"
                 | "protected"
                 | "protect-new-cluster"
+                | "initial-maintenance"
                 | "deny-scripts-reconfig"
                 | "tls-auth-clients"
                 | "tls-peers" => "yes",
                 "read-policy" => "contact",
+                "initial-admin-hash" => &"a".repeat(64),
                 "probed-by" => "few",
                 "run-scripts" => "always",
                 "round-trip-ms" => "300",

@@ -1,22 +1,25 @@
 //! The command line: parses arguments, environment and configuration file into one validated value,
 //! and runs it.
 //!
-//! [`read`] opens no socket or data directory, starts no task and logs nothing. It reads only the
-//! configuration file and secret files. The operator subcommands are in `cfgserver_ctl`. Only the binary
+//! [`read`] opens no socket or data directory, starts no task and logs nothing. It reads only
+//! configuration files and secret files. The operator subcommands are in `cfgserver_ctl`. Only the binary
 //! and tests may depend on this crate.
 
 mod agent;
 mod backup;
 mod changes;
 mod check;
+mod client_file;
 mod error;
 mod file;
 mod fleet;
 mod help;
 mod import;
+mod init;
 mod keeper;
 mod layer;
 mod log_args;
+mod manage;
 mod manual;
 mod nodes;
 mod peers;
@@ -87,6 +90,21 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum CliSubcommand {
+    /// Write the files of a new cluster
+    #[command(after_help = init::HELP)]
+    Init(init::InitArgs),
+    /// Add, show and change groups: a primary and its replicas
+    #[command(subcommand, after_help = ctl::manage::group::HELP)]
+    Group(manage::GroupVerb),
+    /// Add and remove a group's replicas
+    #[command(subcommand, after_help = ctl::manage::replica::HELP)]
+    Replica(manage::ReplicaVerb),
+    /// List, add, remove and replace the nodes
+    #[command(subcommand, after_help = ctl::manage::node::HELP)]
+    Node(manage::NodeVerb),
+    /// Add, remove and list the users of the nodes
+    #[command(subcommand, after_help = ctl::manage::user::HELP)]
+    User(manage::UserVerb),
     /// Run a node
     #[command(after_help = AFTER_HELP)]
     Serve(Box<Layer>),
@@ -109,8 +127,8 @@ enum CliSubcommand {
     #[command(after_help = ctl::status::HELP)]
     Status(Box<QueryArgs<StatusOptions>>),
     /// Show, pause, resume or cancel maintenance operations
-    #[command(after_help = changes::HELP)]
-    Changes(Box<changes::ChangesArgs>),
+    #[command(after_help = changes::HELP, alias = "changes")]
+    Maintenance(Box<changes::ChangesArgs>),
     /// Promote a replica to be a group's new primary (alias: switchover)
     #[command(after_help = ctl::changes::FAILOVER_HELP, visible_alias = "switchover")]
     Failover(Box<MutationArgs<FailoverOptions>>),
@@ -142,8 +160,8 @@ enum CliSubcommand {
     #[command(after_help = ctl::lost::HELP)]
     Lost(Box<QueryArgs<LostOptions>>),
     /// Show settings that differ between Redis instances
-    #[command(after_help = ctl::redis_config::HELP)]
-    Config(Box<QueryArgs<ConfigOptions>>),
+    #[command(after_help = ctl::redis_config::HELP, alias = "config")]
+    RedisConfig(Box<QueryArgs<ConfigOptions>>),
     /// Show what a fleet file would change
     #[command(after_help = ctl::fleet_file::HELP)]
     Plan(Box<QueryArgs<PlanOptions>>),
@@ -169,8 +187,8 @@ enum CliSubcommand {
     #[command(after_help = reset_password::HELP)]
     ResetPassword(reset_password::ResetPasswordArgs),
     /// Simulate thousands of Redis instances, for benchmarks and capacity planning
-    #[command(after_help = fleet::HELP)]
-    Fleet(fleet::FakeFleetArgs),
+    #[command(after_help = fleet::HELP, alias = "fleet")]
+    FakeFleet(fleet::FakeFleetArgs),
     /// Print a shell completion script
     #[command(after_help = COMPLETIONS_HELP)]
     Completions {
@@ -234,6 +252,11 @@ pub fn read(
     };
     let environment: EnvVars = environment.into_iter().collect();
     match line.verb {
+        CliSubcommand::Init(line) => Ok(Invocation::tool(move || line.run())),
+        CliSubcommand::Group(verb) => verb.read(environment),
+        CliSubcommand::Replica(verb) => verb.read(environment),
+        CliSubcommand::Node(verb) => verb.read(environment),
+        CliSubcommand::User(verb) => verb.read(environment),
         CliSubcommand::Serve(flags) => Ok(Invocation::Serve(file::load(*flags, environment)?.into())),
         CliSubcommand::CheckConfig(flags) => Ok(Invocation::Check(file::load(*flags, environment)?.into())),
         CliSubcommand::Run(line) => supervisor::read(*line, environment),
@@ -241,7 +264,7 @@ pub fn read(
         CliSubcommand::Keeper(line) => keeper::read(*line, environment),
         CliSubcommand::Import(line) => import::read_import(*line, environment),
         CliSubcommand::Status(line) => line.read(environment, ctl::status::run),
-        CliSubcommand::Changes(line) => changes::read(*line, environment),
+        CliSubcommand::Maintenance(line) => changes::read(*line, environment),
         CliSubcommand::Failover(line) => line.read(environment, ctl::changes::failover),
         CliSubcommand::Drain(line) => changes::read_drain(*line, environment),
         CliSubcommand::Balance(line) => line.read(environment, ctl::changes::balance),
@@ -252,7 +275,7 @@ pub fn read(
         CliSubcommand::ForgetProxy(line) => line.read(environment, ctl::changes::forget_proxy),
         CliSubcommand::History(line) => line.read(environment, ctl::history::run),
         CliSubcommand::Lost(line) => line.read(environment, ctl::lost::run),
-        CliSubcommand::Config(line) => line.read(environment, ctl::redis_config::run),
+        CliSubcommand::RedisConfig(line) => line.read(environment, ctl::redis_config::run),
         CliSubcommand::Plan(line) => line.read(environment, ctl::fleet_file::plan),
         CliSubcommand::Apply(line) => changes::read_apply(*line, environment),
         CliSubcommand::Split(line) => line.read(environment, ctl::split::run),
@@ -261,7 +284,7 @@ pub fn read(
         CliSubcommand::Restore(line) => backup::read_restore(*line, environment),
         CliSubcommand::Recover(options) => Ok(Invocation::tool(move || recovery::recover(&options))),
         CliSubcommand::ResetPassword(line) => reset_password::read(line, &environment),
-        CliSubcommand::Fleet(line) => fleet::read(line),
+        CliSubcommand::FakeFleet(line) => fleet::read(line),
         CliSubcommand::Completions { shell } => Ok(Invocation::Print(manual::completions(shell))),
         CliSubcommand::Man { folder } => Ok(Invocation::tool(move || manual::write(&folder).map(|()| EXIT_OK))),
     }

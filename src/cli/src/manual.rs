@@ -26,6 +26,10 @@ const FILES: &[(&str, &str)] = &[
         "/etc/cfgserver/agent.toml",
         "Configuration of the agent run by cfgserver-agent.service.",
     ),
+    (
+        "~/.config/cfgserver/client.toml",
+        "The nodes and credentials that commands use without options.",
+    ),
     ("/var/lib/cfgserver", "The node's data directory."),
     ("/usr/share/doc/cfgserver", "The full manual."),
 ];
@@ -64,9 +68,18 @@ fn pages() -> io::Result<Vec<(String, Vec<u8>)>> {
     program.build();
     let names: Vec<String> = with_subcommands(&program).into_iter().map(page_name).collect();
     let commands = with_subcommands(&program).into_iter();
-    commands
-        .map(|command| Ok((format!("{}.1", page_name(command)), page(command, &names)?)))
-        .collect()
+    let mut pages = Vec::new();
+    for command in commands {
+        let content = page(command, &names)?;
+        // A renamed command keeps the page under its former name too.
+        let former = command.get_aliases().map(|alias| format!("{NAME}-{alias}"));
+        pages.extend(
+            former
+                .chain([page_name(command)])
+                .map(|name| (format!("{name}.1"), content.clone())),
+        );
+    }
+    Ok(pages)
 }
 
 /// Returns `command` and all its subcommands, recursively.

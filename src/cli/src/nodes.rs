@@ -13,6 +13,7 @@ use cfgserver_model::HostPort;
 use cfgserver_model::text::shell;
 use clap::{Arg, Args, Command, CommandFactory};
 
+use crate::client_file::{self, ClientFile};
 use crate::import::PrefixedEnv;
 use crate::{CommandLine, EnvVars, Invocation, UsageError};
 
@@ -22,7 +23,8 @@ const NODE: &str = "node";
 
 #[derive(Debug, Args)]
 pub(super) struct NodesArgs {
-    /// Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
+    /// Cluster nodes; the first one to respond is used. Without it, those of ~/.config/cfgserver/client.toml, or this host's node
+    /// [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
     #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "host")]
     pub(super) node: Vec<HostPort>,
     /// Port of the nodes, replacing any in their addresses
@@ -40,6 +42,25 @@ pub(super) struct NodesArgs {
 }
 
 impl NodesArgs {
+    /// Takes the nodes, the credentials and the TLS options from the file, each unless the operator has given any of them.
+    fn complete_from(&mut self, file: ClientFile, has_nodes: bool, has_login: bool) {
+        if !has_nodes {
+            self.node = file.nodes;
+        }
+        if !has_login && self.node_user.is_none() && self.node_password_file.is_none() {
+            (self.node_user, self.node_password_file) = (file.user, file.password_file);
+        }
+        if self.tls == TlsArgs::default() {
+            self.tls = TlsArgs {
+                tls: file.tls,
+                tls_ca_cert_file: file.tls_ca_cert_file,
+                tls_cert_file: file.tls_cert_file,
+                tls_key_file: file.tls_key_file,
+                tls_name: file.tls_name,
+            };
+        }
+    }
+
     /// Returns the options given on the command line, each with its value if it takes one.
     fn given(&self) -> Vec<(&'static str, Option<OsString>)> {
         let nodes: Vec<String> = self.node.iter().map(ToString::to_string).collect();
@@ -110,9 +131,31 @@ impl<T: Args + 'static> MutationArgs<T> {
     }
 }
 
-/// Returns the nodes to connect to with their credentials, and whether they were given explicitly
-/// rather than defaulted.
-pub(super) fn nodes(line: NodesArgs, variables: EnvVars) -> Result<(ClusterClient, bool), UsageError> {
+/// Returns the nodes that an operator's command connects to, with their credentials, and whether they were named rather than defaulted.
+pub(super) fn nodes(mut line: NodesArgs, variables: EnvVars) -> Result<(ClusterClient, bool), UsageError> {
+    let (typed, file) = (typed_for(&line), ClientFile::find(&variables)?);
+    let mut environment = PrefixedEnv::read(NODES, variables.clone())?;
+    let (mut places, is_named) = places(line.node.clone(), environment.take(""))?;
+    places
+        .iter_mut()
+        .for_each(|place| place.port = line.port.unwrap_or(place.port));
+    let is_named = is_named || line.port.is_some();
+    // The file's password must never go to another cluster.
+    let file = file.filter(|file| !is_named || places.iter().all(|place| file.nodes.contains(place)));
+    let local = client_file::local_node().filter(|_| !is_named && file.is_none());
+    if let Some(file) = file {
+        let is_set = |name| environment.take(name).is_some();
+        let has_login = ["_USER", "_PASSWORD", "_PASSWORD_FILE"].into_iter().any(is_set);
+        line.complete_from(file, is_named, has_login);
+    }
+    let (mut nodes, is_named) = nodes_of_service(line, variables)?;
+    nodes.node_options = typed;
+    nodes.addresses = local.map_or(nodes.addresses, |local| vec![local]);
+    Ok((nodes, is_named))
+}
+
+/// Like [`nodes`], from the options and the environment alone: a service must not depend on who starts it.
+pub(super) fn nodes_of_service(line: NodesArgs, variables: EnvVars) -> Result<(ClusterClient, bool), UsageError> {
     let mut environment = PrefixedEnv::read(NODES, variables)?;
     let typed_for = typed_for(&line);
     let (tls, names) = (line.tls.client()?, ("", "node-password-file"));
@@ -206,7 +249,7 @@ fn places(given: Vec<HostPort>, set: Option<String>) -> Result<(Vec<HostPort>, b
     Ok((nodes, true))
 }
 
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct TlsArgs {
     /// Use TLS to connect to the nodes
     #[arg(long)]

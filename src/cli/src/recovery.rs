@@ -147,7 +147,7 @@ fn quorum_warning(quorums: &[u32]) -> String {
         return String::new();
     };
     format!(
-        "No automatic failover for {} with a quorum above 1: add nodes until there are {highest}, or run SENTINEL SET GROUP quorum 1.\n",
+        "No automatic failover for {} with a quorum above 1: add nodes until there are {highest}, or run: cfgserver group set GROUP quorum=1\n",
         count(too_high.count() as u64, "group")
     )
 }

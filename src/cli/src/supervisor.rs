@@ -12,7 +12,7 @@ use tokio::runtime;
 
 use crate::import::PrefixedEnv;
 use crate::log_args::LogArgs;
-use crate::nodes::{NODES, NodesArgs, nodes};
+use crate::nodes::{NODES, NodesArgs, nodes_of_service};
 use crate::run::run_on;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
@@ -115,7 +115,7 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
         .take("_PASSWORD_FILE")
         .map(PathBuf::from);
     let node_password_file = line.nodes.node_password_file.clone().or(from_environment);
-    let (mut nodes, _) = nodes(line.nodes, variables)?;
+    let (mut nodes, _) = nodes_of_service(line.nodes, variables)?;
     nodes.login.tls = to_nodes;
     let config = RunConfig {
         group: line.group,

@@ -57,6 +57,11 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
             config.previous_cluster_secret_file.as_ref().map(path),
         ),
         ("initial-password-file", config.initial_password_file.as_ref().map(path)),
+        (
+            "initial-admin-hash",
+            config.initial_admin_hash.as_ref().map(|hash| text(hash.as_str())),
+        ),
+        ("initial-maintenance", config.initial_maintenance.then(|| yes_no(true))),
         ("log-level", Some(keyword(&config.log_level))),
         ("log-format", Some(keyword(&config.log_format))),
         ("strict-sentinel", Some(yes_no(config.strict_sentinel))),
@@ -142,7 +147,8 @@ mod tests {
             "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\""
         )));
         let joining = to_toml(&read(&format!(
-            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\""
+            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",
+            1
         )));
         let shown = founding + &joining + &secured;
         for option in Layer::augment_args(Command::new("test")).get_arguments() {

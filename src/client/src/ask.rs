@@ -93,13 +93,23 @@ impl ClusterClient {
         parse_document(self.query(words).await?)
     }
 
-    /// Sends a change, attributed to `operator` in the history, to the first reachable node. It is
-    /// never retried on another node, because it may have been applied even without a reply.
+    /// Sends a change, attributed to `operator` in the history, to the first node that admits it. Without a
+    /// reply it is never retried on another node, because it may have been applied.
     pub async fn send_change(&self, operator: &Operator, words: &[&str]) -> anyhow::Result<NodeResult<Reply>> {
-        let mut node = NodeClient::connect_any(self).await?;
-        operator.identify(&mut node.link, CALL_TIMEOUT).await;
-        let reply = node.ask(request(words), CALL_TIMEOUT).await;
-        Ok(answer(reply.with_context(|| format!("the node at {}", node.address))?))
+        let send = async |place: &HostPort| {
+            let mut node = NodeClient::connect_to(self, place).await?;
+            operator.identify(&mut node.link, CALL_TIMEOUT).await;
+            let replies = node.link.call(&[request(words)], CALL_TIMEOUT).await;
+            // A node that has not joined its cluster yet knows none of its users.
+            if let Some(reason) = node.login.find_auth_error(&replies, 1, node.password_option) {
+                bail!(reason);
+            }
+            let reply = replies
+                .map_err(anyhow::Error::from)
+                .and_then(|mut replies| replies.pop().context("no reply"));
+            Ok(reply.with_context(|| format!("the node at {place}")))
+        };
+        Ok(answer(self.try_each(send).await??))
     }
 }
 

@@ -116,6 +116,15 @@ impl ClientCredentials {
             ));
         }
         Some(match kind {
+            _ if kind == ErrorReplyKind::UserRequired
+                || kind.requires_auth() && refusal.to_lowercase().contains("protected") =>
+            {
+                format!(
+                    "remote changes need a user. Run this on a node's own host, or create a user there with cfgserver user add, and pass {} \
+                 and {option}",
+                    option.replace("password-file", "user")
+                )
+            }
             _ if kind.requires_auth() => format!("the node requires a password: {option}"),
             ErrorReplyKind::WrongPassword => format!("the node rejected user {user} or its password: {option}"),
             ErrorReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),

@@ -7,6 +7,7 @@ pub mod fleet_file;
 pub mod history;
 pub mod import;
 pub mod lost;
+pub mod manage;
 pub mod redis_config;
 pub mod split;
 pub mod status;

@@ -9,6 +9,7 @@ use cfgserver_failover::detection::Probing;
 use cfgserver_io::secret::Secret;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_io::tls::TlsFiles;
+use cfgserver_model::access::PasswordHash;
 use cfgserver_model::{HostPort, Networks, NodeId};
 use cfgserver_raft::peers::RoundTrip;
 use clap::ValueEnum;
@@ -49,6 +50,10 @@ pub struct ServeConfig {
     pub initial_password_file: Option<PathBuf>,
     /// The password that the default user gets if the cluster has no users.
     pub initial_password: Option<Secret>,
+    /// The password of the user `admin`, which is created if the cluster has no users.
+    pub initial_admin_hash: Option<PasswordHash>,
+    /// Whether a new cluster starts with maintenance enabled.
+    pub initial_maintenance: bool,
     pub log_level: LogLevel,
     pub log_format: LogFormat,
     /// Whether every subscriber gets all events that Sentinel would send, instead of events

@@ -16,7 +16,7 @@ pub mod board;
 mod config;
 mod directory_file;
 pub mod events;
-mod initial_password;
+mod first_setup;
 pub mod leader;
 pub mod links;
 mod lost_writes;

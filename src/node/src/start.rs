@@ -22,10 +22,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::config::{BootstrapMode, RunScripts, ServeConfig};
+use super::first_setup::FirstSetup;
 use super::ports::{Port, Ports};
 use super::status::StatusUpdater;
 use super::wiring::{HubPublisher, RaftVoteTransport};
-use super::{initial_password, protection, proxies, witness};
+use super::{protection, proxies, witness};
 use crate::board::Board;
 use crate::events::EventHub;
 use crate::leader::{LeaderParts, LeaderService, RedisLinks, SystemResolver};
@@ -129,12 +130,12 @@ impl Node {
             ..NodeStatus::default()
         };
         let status = handle.status(&base);
-        let ready = status.ready && config.initial_password.is_none();
+        let first_setup = FirstSetup::of(config);
+        let needs_password = first_setup.awaits_user();
+        let ready = status.ready && !needs_password;
         board.set_status(NodeStatus { ready, ..status });
-        if let Some(password) = config.initial_password.clone() {
-            let setting = initial_password::set(password, board.clone(), handle.clone());
-            tasks.spawn("initial password", until(tasks.stopping(), setting));
-        }
+        let setting = first_setup.run(board.clone(), handle.clone());
+        tasks.spawn("first setup", until(tasks.stopping(), setting));
 
         let lender = Arc::new(ConnectionLender::default());
         let leader_api = LeaderService::start(LeaderParts {
@@ -177,7 +178,7 @@ impl Node {
                 probe,
                 base,
                 policy: config.read_policy,
-                needs_password: config.initial_password.is_some(),
+                needs_password,
                 tls: tls.clone(),
                 clock,
                 tasks: tasks.clone(),

@@ -20,15 +20,15 @@ const OWN: [&str; 2] = ["/etc", "/var"];
 const SYSTEMCTL: &str = r#"#!/bin/sh
 set -eu
 verb=$1
-[ "$2" != --now ] || shift
+while [ "${2#--}" != "$2" ]; do shift; done
 unit=$2
 id=/var/run/$unit.pid
 if [ -e "$id" ]; then
-  kill "$(cat "$id")"
+  kill "$(cat "$id")" 2>/dev/null || true
   while [ -e "/proc/$(cat "$id")/exe" ]; do sleep 0.05; done
   rm "$id"
 fi
-[ "$verb" != disable ] || exit 0
+case $verb in disable | stop) exit 0 ;; esac
 for folder in "$UNITS" /lib/systemd/system; do
   [ ! -e "$folder/$unit.service" ] || break
 done
@@ -95,7 +95,9 @@ impl Machine {
         command
             .args(["-c", &script, "sh", line])
             .env("PATH", path)
-            .env("UNITS", units);
+            .env("UNITS", units)
+            .env("HOME", self.home())
+            .env_remove("XDG_CONFIG_HOME");
         let output = command.output().unwrap();
         let text = [output.stdout, output.stderr].map(|part| String::from_utf8_lossy(&part).into_owned());
         (output.status.code(), text.concat())

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 /// Programs with which a command begins.
-const PROGRAMS: [&str; 3] = ["cfgserver ", "redis-cli ", "systemctl "];
+const PROGRAMS: [&str; 4] = ["cfgserver ", "install ", "redis-cli ", "systemctl "];
 
 pub(crate) struct Page {
     name: &'static str,
@@ -35,14 +35,6 @@ impl Page {
         next
     }
 
-    /// The next one that begins so, without those before it.
-    #[track_caller]
-    pub(crate) fn skip_to(&mut self, beginning: &str) -> String {
-        let place = self.left.iter().position(|one| one.starts_with(beginning));
-        let place = place.unwrap_or_else(|| panic!("{}: there is no `{beginning}`", self.name));
-        self.left.drain(..=place).next_back().unwrap()
-    }
-
     /// Everything was typed.
     #[track_caller]
     pub(crate) fn end(self) {
@@ -57,7 +49,7 @@ fn snippets(text: &str) -> VecDeque<String> {
     for line in text.lines().chain([""]) {
         if let Some(code) = line.strip_prefix("    ") {
             // Blocks within lists are indented further.
-            block.push_str(code.strip_prefix("   ").unwrap_or(code));
+            block.push_str(code.trim_start());
             block.push('\n');
             continue;
         }

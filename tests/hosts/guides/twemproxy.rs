@@ -36,17 +36,21 @@ pub(crate) fn follow() {
         let both = format!("s/\"10.1.0.1:{primary}\"/&, \"10.1.0.2:{replica}\"/");
         person.types(&format!("sed -i '{both}' fleet.toml"));
     }
-    let (_, plan) = person.tries(&page.take("cfgserver plan fleet.toml --node"));
+    let (_, plan) = person.tries(&page.take("cfgserver plan fleet.toml"));
     assert!(plan.contains("0 groups to change, 2 to add"), "{plan}");
-    person.types(&format!("{} --yes", page.take("cfgserver apply fleet.toml --node")));
-    let status = page.take("cfgserver status --node");
+    person.types(&format!("{} --yes", page.take("cfgserver apply fleet.toml")));
+    let status = page.take("cfgserver status");
     person.until(&status, " OK ");
 
+    person.types(&page.take("cfgserver user add agent"));
+    let password = person.types("cat agent.password");
     let agent = page.take("nodes = ");
     let check = page.take("cfgserver agent check --config /etc/cfgserver/agent.toml");
     let start = page.take("systemctl enable --now cfgserver-agent");
     for proxy in &proxies {
         proxy.write("/etc/cfgserver/agent.toml", &agent);
+        proxy.write("/etc/cfgserver/agent.password", &password);
+        proxy.types("chmod 600 /etc/cfgserver/agent.password");
         let checked = proxy.types(&check);
         assert!(
             checked.contains("sigma-server001") && checked.contains("sigma-server002"),
@@ -80,7 +84,7 @@ pub(crate) fn follow() {
         assert!(!files.contains(".cfgserver"), "{files}");
         proxy.until(WRITES, "8 OK");
     }
-    let masters = person.types(&page.take("redis-cli -h 10.0.0.1 -p 26379 SENTINEL MASTERS"));
+    let masters = person.types(&page.take("cfgserver group list"));
     assert!(masters.contains("10.1.0.2"), "{masters}");
     page.end();
 }

@@ -330,6 +330,8 @@ impl Machine {
             previous_secret: None,
             initial_password_file: None,
             initial_password: None,
+            initial_admin_hash: None,
+            initial_maintenance: false,
             log_level: LogLevel::Info,
             log_format: LogFormat::Text,
             strict_sentinel: false,

@@ -18,17 +18,24 @@ pub(super) fn parse(view: &View<'_>, mut words: &[Bytes]) -> Result<Vec<Setting>
     let mut settings = Vec::new();
     while let [option, values @ ..] = words {
         let row = settings::find(option).ok_or_else(|| errors::unknown_option("SET", option))?;
-        let (setting, rest) = read(view, row, option, values)?;
+        let (setting, rest) = read(Some(view), row, option, values)?;
         settings.push(setting);
         words = rest;
     }
     Ok(settings)
 }
 
+/// Checks a setting as far as that needs no node, for a dry run. Returns the error reply that a node would give.
+pub fn check_setting(option: &str, values: &[Bytes]) -> Result<(), Reply> {
+    let option = option.as_bytes();
+    let row = settings::find(option).ok_or_else(|| errors::unknown_option("SET", option))?;
+    read(None, row, option, values).map(drop)
+}
+
 /// Parses one setting and returns it with the remaining arguments. `option` is its name as the
 /// client wrote it.
 fn read<'a>(
-    view: &View<'_>,
+    view: Option<&View<'_>>,
     row: &SettingSpec,
     option: &[u8],
     values: &'a [Bytes],
@@ -64,14 +71,20 @@ fn read<'a>(
                 .find(|(word, _)| value.eq_ignore_ascii_case(word.as_bytes()));
             chosen.map(|(_, setting)| setting.clone()).ok_or_else(wrong)?
         }
-        SettingValueKind::Program { set, missing } => set(program(view, option, value, missing)?),
+        SettingValueKind::Program { set, missing } => match view {
+            Some(view) => set(program(view, option, value, missing)?),
+            None => set(String::new()),
+        },
         SettingValueKind::Renamed => {
             let [command, to, rest @ ..] = values else {
                 return Err(errors::unknown_option("SET", option));
             };
             return Ok((rename(option, command, to)?, rest));
         }
-        SettingValueKind::Automatic => return maintenance::parse(view, option, values),
+        SettingValueKind::Automatic => match view {
+            Some(view) => return maintenance::parse(view, option, values),
+            None => Setting::Inherit(row.name.into()),
+        },
     };
     Ok((setting, rest))
 }

@@ -1,0 +1,242 @@
+//! `cfgserver init`: writes the files of a new cluster, and says how to start it.
+
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use cfgserver_client::terminal::say_sanitized;
+use cfgserver_io::random;
+use cfgserver_model::HostPort;
+use cfgserver_model::access::PasswordHash;
+use cfgserver_model::text::{count, shell};
+use clap::Args;
+
+use crate::client_file::{self, PACKAGE_FOLDER};
+use crate::{EXIT_OK, Peers};
+
+pub(super) const HELP: &str = "\
+Run it once, anywhere. It writes the nodes' configuration, their secret and the password of the user admin, and overwrites nothing.
+The cluster is protected, saves lost writes and has maintenance enabled.
+
+Examples:
+  cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3
+  cfgserver init --peers 127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381   # a trial on this machine
+
+Exit codes: 0 written, 1 refused or failed, 64 invalid command line.";
+
+const NODE_FILE: &str = "node.toml";
+const SECRET_FILE: &str = "cluster.secret";
+const PASSWORD_FILE: &str = "admin.password";
+const DATA_DIR: &str = "/var/lib/cfgserver";
+const HTTP_PORT: u16 = 9_121;
+
+#[derive(Debug, Args)]
+pub(super) struct InitArgs {
+    /// Addresses at which the nodes reach each other; usually three, on separate hosts
+    #[arg(long, value_name = "HOST[:PORT][,...]")]
+    peers: Peers,
+    /// Folder for the files
+    #[arg(long, value_name = "FOLDER", default_value = "cfgserver-cluster")]
+    dir: PathBuf,
+}
+
+/// The files of a new cluster, by name.
+type Files = Vec<(String, String)>;
+
+fn quoted(text: impl ToString) -> String {
+    toml_edit::Value::from(text.to_string()).to_string()
+}
+
+fn host_port(host: &str, port: u16) -> HostPort {
+    let host = host.to_owned();
+    HostPort { host, port }
+}
+
+impl InitArgs {
+    pub(super) fn run(&self) -> anyhow::Result<u8> {
+        let folder = std::path::absolute(&self.dir)?;
+        let password = random::hex::<24>()?;
+        let mut files = self.node_files(&folder, &PasswordHash::of(password.as_bytes()))?;
+        let nodes = Vec::from_iter(self.peers.addresses.values().map(quoted)).join(", ");
+        let client = format!("nodes = [{nodes}]\nuser = \"admin\"\npassword-file = \"{PASSWORD_FILE}\"\n");
+        files.extend([
+            (SECRET_FILE.to_owned(), random::hex::<32>()? + "\n"),
+            (PASSWORD_FILE.to_owned(), password + "\n"),
+            (client_file::NAME.to_owned(), client),
+        ]);
+        write_new(&self.dir, &files)?;
+        say_sanitized(&self.instructions());
+        Ok(EXIT_OK)
+    }
+
+    fn is_trial(&self) -> bool {
+        self.peers.addresses.values().all(HostPort::is_loopback)
+    }
+
+    /// Returns one configuration for all hosts, or one for each node of a trial.
+    fn node_files(&self, folder: &Path, admin: &PasswordHash) -> anyhow::Result<Files> {
+        let addresses = &self.peers.addresses;
+        let config = |own: String, secret: &Path, data: &Path| {
+            format!(
+                "# See man cfgserver-serve.\n{own}cluster-secret-file = {}\ndata-dir = {}\nlost-writes-dir = {}\n\n\
+                 # These apply only when the cluster is created.\n\
+                 protect-new-cluster = \"yes\"\ninitial-maintenance = \"yes\"\ninitial-admin-hash = \"{}\"\n",
+                quoted(secret.join(SECRET_FILE).display()),
+                quoted(data.display()),
+                quoted(data.join("lost-writes").display()),
+                admin.as_str()
+            )
+        };
+        if let Some(address) = addresses
+            .values()
+            .find(|peer| peer.ip().is_some_and(|ip| ip.is_unspecified()))
+        {
+            anyhow::bail!("{address} is not an address that other nodes can connect to");
+        }
+        if self.is_trial() {
+            let of_node = |(id, address): (&u64, &HostPort)| {
+                let listen = host_port(address.ip().map_or("127.0.0.1", |_| &address.host), address.port);
+                let own = format!("node-id = {id}\npeers = \"{}\"\nlisten = \"{listen}\"\n", self.peers);
+                (
+                    format!("node-{id}.toml"),
+                    config(own, folder, &folder.join(format!("data-{id}"))),
+                )
+            };
+            return Ok(addresses.iter().map(of_node).collect());
+        }
+        let port = addresses.values().next().map_or(0, |first| first.port);
+        ensure!(
+            !self.peers.has_ids,
+            "leave out the ids: nodes are numbered from 1, and each finds itself in the list"
+        );
+        ensure!(
+            addresses.values().all(|peer| peer.port == port && !peer.is_loopback()),
+            "all hosts get the same file, so the peers need the same port, and none can be a loopback address"
+        );
+        let may_use_ipv6 = addresses.values().any(|peer| peer.ip().is_none_or(|ip| ip.is_ipv6()));
+        let any = if may_use_ipv6 { "::" } else { "0.0.0.0" };
+        let own = format!(
+            "peers = {}\nlisten = \"{}\"\nhttp-listen = \"{}\"\n",
+            quoted(Vec::from_iter(addresses.values().map(ToString::to_string)).join(",")),
+            host_port(any, port),
+            host_port(any, HTTP_PORT)
+        );
+        Ok(vec![(
+            NODE_FILE.to_owned(),
+            config(own, Path::new(PACKAGE_FOLDER), Path::new(DATA_DIR)),
+        )])
+    }
+
+    fn instructions(&self) -> String {
+        let addresses = &self.peers.addresses;
+        let path = |name: &str| shell::path(self.dir.join(name));
+        let mut text = format!(
+            "Wrote the files of a cluster of {} to {}.\n",
+            count(addresses.len() as u64, "node"),
+            shell::path(&self.dir)
+        );
+        if addresses.len() < 3 {
+            text += "With fewer than three nodes, nothing fails over while one of them is down.\n";
+        }
+        if self.is_trial() {
+            text += "\nStart the nodes:\n\n";
+            text.extend(
+                addresses
+                    .keys()
+                    .map(|id| format!("    cfgserver serve --config {} &\n", path(&format!("node-{id}.toml")))),
+            );
+            let first = addresses
+                .values()
+                .next()
+                .filter(|first| **first != crate::import::default_node());
+            let node = first
+                .map(|first| format!(" {}", shell::option("--node", first)))
+                .unwrap_or_default();
+            return text + &format!("\nThen add a group:\n\n    cfgserver group add NAME HOST:PORT{node}\n");
+        }
+        let hosts = Vec::from_iter(addresses.values().map(|peer| peer.host.as_str())).join(", ");
+        text + &format!(
+            "\nCopy {NODE_FILE} and {SECRET_FILE} to {hosts}. On each, as root:\n\n    \
+             install -m 640 -g cfgserver {NODE_FILE} {SECRET_FILE} {PACKAGE_FOLDER}/\n    \
+             systemctl enable --now --no-block cfgserver\n\n\
+             Then, on any of them:\n\n    cfgserver group add NAME HOST:PORT\n\n\
+             To manage the cluster from another machine, as the user admin:\n\n    \
+             install -D -m 600 -t ~/.config/cfgserver {} {}\n",
+            path(client_file::NAME),
+            path(PASSWORD_FILE)
+        )
+    }
+}
+
+/// Writes all files or none. Only their owner can read them.
+fn write_new(folder: &Path, files: &Files) -> anyhow::Result<()> {
+    let paths = Vec::from_iter(files.iter().map(|(name, _)| folder.join(name)));
+    if let Some(path) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
+        anyhow::bail!(
+            "{} exists, and may belong to a running cluster: choose another folder with --dir",
+            path.display()
+        );
+    }
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    created.with_context(|| format!("cannot create {}", folder.display()))?;
+    for (written, (path, (_, content))) in paths.iter().zip(files).enumerate() {
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+        let own = written + usize::from(file.is_ok());
+        if let Err(error) = file.and_then(|mut file| file.write_all(content.as_bytes()).and_then(|()| file.sync_all()))
+        {
+            paths[..own].iter().for_each(|path| _ = fs::remove_file(path));
+            return Err(error).with_context(|| format!("cannot write {}", path.display()));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{Layer, file};
+
+    fn init(peers: &str, dir: &Path) -> anyhow::Result<u8> {
+        let (peers, dir) = (peers.parse().unwrap(), dir.to_owned());
+        InitArgs { peers, dir }.run()
+    }
+
+    #[test]
+    fn a_trial_has_a_valid_file_for_each_node_and_is_never_overwritten() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().join("a \"b\" c");
+        init("localhost:1,127.0.0.1:2", &dir).unwrap();
+        let password = fs::read_to_string(dir.join(PASSWORD_FILE)).unwrap();
+        for id in [1, 2] {
+            let config = Some(dir.join(format!("node-{id}.toml")));
+            let config = file::load(
+                Layer {
+                    config,
+                    ..Layer::default()
+                },
+                [],
+            )
+            .unwrap();
+            assert!(config.node_id == id && config.protect_new_cluster && config.lost_writes.is_some());
+            assert_eq!(
+                config.initial_admin_hash,
+                Some(PasswordHash::of(password.trim().as_bytes()))
+            );
+        }
+        assert!(init("10.0.0.1", &dir).unwrap_err().to_string().contains("exists"));
+        assert!(!dir.join(NODE_FILE).exists());
+        assert_eq!(fs::read_to_string(dir.join(PASSWORD_FILE)).unwrap(), password);
+    }
+
+    #[test]
+    fn peers_that_cannot_share_a_file_are_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        for peers in ["10.0.0.1:1,10.0.0.2:2", "10.0.0.1,127.0.0.1", "1=10.0.0.1", "0.0.0.0"] {
+            assert!(init(peers, folder.path()).is_err(), "{peers}");
+        }
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,108 @@
+//! The verbs of `group`, `replica`, `node` and `user`.
+
+use cfgserver_ctl::manage::{ListOptions, group, node, replica, user};
+use clap::Subcommand;
+
+use crate::nodes::{MutationArgs, QueryArgs};
+use crate::{EnvVars, Invocation, UsageError};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum GroupVerb {
+    /// Monitor a primary and its replicas, and fail them over
+    Add(Box<MutationArgs<group::AddOptions>>),
+    /// Stop monitoring a group; its instances keep running
+    Remove(Box<MutationArgs<group::RemoveOptions>>),
+    /// List the groups
+    List(Box<QueryArgs<ListOptions>>),
+    /// Show a group's instances, health and settings
+    Show(Box<QueryArgs<group::ShowOptions>>),
+    /// Change a group's settings
+    Set(Box<MutationArgs<group::SetOptions>>),
+    /// Disable a group's automatic failover
+    Pause(Box<MutationArgs<group::PauseOptions>>),
+    /// Enable a group's automatic failover again
+    Resume(Box<MutationArgs<group::ResumeOptions>>),
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ReplicaVerb {
+    /// Make an empty instance a replica of a group, and wait until it is in sync
+    Add(Box<MutationArgs<replica::AddOptions>>),
+    /// Detach a replica from its group; it keeps running
+    Remove(Box<MutationArgs<replica::RemoveOptions>>),
+    /// Allow an instance that has left a group to be used in another
+    Forget(Box<MutationArgs<replica::ForgetOptions>>),
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum NodeVerb {
+    /// List the nodes
+    List(Box<QueryArgs<ListOptions>>),
+    /// Add a node: prints what to start, and waits for it
+    Add(Box<MutationArgs<node::AddOptions>>),
+    /// Remove a node for good
+    Remove(Box<MutationArgs<node::RemoveOptions>>),
+    /// Replace a node that has lost its data or its host: prints what to start, and waits for it
+    Replace(Box<MutationArgs<node::ReplaceOptions>>),
+    /// Record the new address of a node that has kept its data
+    Move(Box<MutationArgs<node::MoveOptions>>),
+    /// Transfer leadership to another node
+    Transfer(Box<MutationArgs<node::TransferOptions>>),
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum UserVerb {
+    /// Create a user with a role
+    Add(Box<MutationArgs<user::AddOptions>>),
+    /// Delete a user, and close its connections
+    Remove(Box<MutationArgs<user::RemoveOptions>>),
+    /// List the users and their roles
+    List(Box<QueryArgs<ListOptions>>),
+}
+
+impl GroupVerb {
+    pub(super) fn read(self, variables: EnvVars) -> Result<Invocation, UsageError> {
+        match self {
+            Self::Add(line) => line.read(variables, group::add),
+            Self::Remove(line) => line.read(variables, group::remove),
+            Self::List(line) => line.read(variables, group::list),
+            Self::Show(line) => line.read(variables, group::show),
+            Self::Set(line) => line.read(variables, group::set),
+            Self::Pause(line) => line.read(variables, group::pause),
+            Self::Resume(line) => line.read(variables, group::resume),
+        }
+    }
+}
+
+impl ReplicaVerb {
+    pub(super) fn read(self, variables: EnvVars) -> Result<Invocation, UsageError> {
+        match self {
+            Self::Add(line) => line.read(variables, replica::add),
+            Self::Remove(line) => line.read(variables, replica::remove),
+            Self::Forget(line) => line.read(variables, replica::forget),
+        }
+    }
+}
+
+impl NodeVerb {
+    pub(super) fn read(self, variables: EnvVars) -> Result<Invocation, UsageError> {
+        match self {
+            Self::List(line) => line.read(variables, node::list),
+            Self::Add(line) => line.read(variables, node::add),
+            Self::Remove(line) => line.read(variables, node::remove),
+            Self::Replace(line) => line.read(variables, node::replace),
+            Self::Move(line) => line.read(variables, node::record_move),
+            Self::Transfer(line) => line.read(variables, node::transfer),
+        }
+    }
+}
+
+impl UserVerb {
+    pub(super) fn read(self, variables: EnvVars) -> Result<Invocation, UsageError> {
+        match self {
+            Self::Add(line) => line.read(variables, user::add),
+            Self::Remove(line) => line.read(variables, user::remove),
+            Self::List(line) => line.read(variables, user::list),
+        }
+    }
+}

@@ -1,0 +1,445 @@
+//! `cfgserver group`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cfgserver_api::commands::check_setting;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, block_on, request};
+use cfgserver_client::login::{ClusterClient, error_text};
+use cfgserver_client::operator::Operator;
+use cfgserver_client::replies::{self, Fields};
+use cfgserver_io::secret::Secret;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::settings::{self, SettingValueKind, TABLE};
+use cfgserver_model::text::{count, format_duration, shell};
+use cfgserver_model::{DurationMs, HostPort};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
+use clap::Args;
+use serde_json::json;
+
+use super::{ChangeOptions, Confirmation, ListOptions, node, query, refused};
+use crate::changes::{parse_duration_arg, run_command};
+use crate::status::{self, StatusOptions, StatusView};
+
+pub const HELP: &str = "\
+Examples:
+  cfgserver group add orders 10.0.1.1:6379       # the primary; its replicas are discovered
+  cfgserver group add orders 10.0.1.1:6379 --auth-pass-file redis.password --set down-after-milliseconds=3000
+  cfgserver group set orders down-after-milliseconds=5000
+  cfgserver group set orders failover-timeout=inherit
+  cfgserver group pause orders --for 2h          # no automatic failover meanwhile
+  cfgserver group show orders
+
+Exit codes: 0 done, 2 something needs attention, 1 refused or failed, 64 invalid command line.";
+
+const REDIS_PORT: u16 = 6_379;
+/// How long `add` waits for the nodes to reach the primary.
+const FIRST_CONTACT_POLLS: usize = 30;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A group setting's name and value.
+type Assignment = (String, String);
+
+#[derive(Debug, Args)]
+pub struct AddOptions {
+    /// Name of the group, which clients use as the master name
+    #[arg(value_name = "GROUP")]
+    name: String,
+    /// The primary
+    #[arg(value_name = "HOST[:PORT]", value_parser = instance)]
+    primary: HostPort,
+    /// Number of nodes that must see the primary down [default: a majority]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    quorum: Option<u32>,
+    /// A setting, such as down-after-milliseconds=3000; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = assignment)]
+    set: Vec<Assignment>,
+    #[command(flatten)]
+    login: InstanceLogin,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+struct InstanceLogin {
+    /// File containing the password of the Redis instances
+    #[arg(long, value_name = "FILE")]
+    auth_pass_file: Option<PathBuf>,
+    /// User on the Redis instances
+    #[arg(long, value_name = "NAME")]
+    auth_user: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct RemoveOptions {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct ShowOptions {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    /// Also show the settings that have their built-in values
+    #[arg(long)]
+    full: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SetOptions {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    /// The settings; cfgserver group show --full lists them
+    #[arg(value_name = "KEY=VALUE", value_parser = assignment, required_unless_present_any = ["auth_pass_file", "auth_user"])]
+    settings: Vec<Assignment>,
+    #[command(flatten)]
+    login: InstanceLogin,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct PauseOptions {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    /// Resume automatically after this time, such as 30m or 2h
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg)]
+    for_ms: Option<DurationMs>,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct ResumeOptions {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+pub(super) fn instance(text: &str) -> Result<HostPort, String> {
+    HostPort::parse_with_default_port(text, REDIS_PORT).map_err(|error| error.to_string())
+}
+
+fn assignment(text: &str) -> Result<Assignment, String> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected KEY=VALUE, such as down-after-milliseconds=3000")?;
+    let known = || Vec::from_iter(TABLE.iter().map(|row| row.name)).join(", ");
+    let row = settings::find(name.trim().replace('_', "-").as_bytes());
+    let row = row.ok_or_else(|| format!("no setting is called {name}: expected one of {}", known()))?;
+    Ok((row.name.to_owned(), value.to_owned()))
+}
+
+/// Settings that the operator has given, checked as far as that needs no node.
+struct Assignments(Vec<Assignment>);
+
+impl Assignments {
+    fn of(given: &[Assignment], login: &InstanceLogin) -> anyhow::Result<Self> {
+        let mut all = given.to_vec();
+        all.extend(login.auth_user.clone().map(|user| ("auth-user".to_owned(), user)));
+        if let Some(file) = &login.auth_pass_file {
+            let password = Secret::read(file, "auth-pass-file")?;
+            all.push((
+                "auth-pass".to_owned(),
+                String::from_utf8_lossy(password.bytes()).into_owned(),
+            ));
+        }
+        for assignment in &all {
+            if let Err(reply) = check_setting(&assignment.0, &request(&Self::values(assignment))) {
+                return Err(refused(error_text(&reply).unwrap_or_default()));
+            }
+        }
+        Ok(Self(all))
+    }
+
+    /// Splits the values that are several words in a request, such as `until +2h`.
+    fn values((name, value): &Assignment) -> Vec<&str> {
+        match settings::find(name.as_bytes()).map(|row| &row.kind) {
+            Some(SettingValueKind::Automatic | SettingValueKind::Renamed) => value.splitn(2, ' ').collect(),
+            _ => vec![value],
+        }
+    }
+
+    fn words(&self) -> impl Iterator<Item = &str> {
+        self.0
+            .iter()
+            .flat_map(|one| [one.0.as_str()].into_iter().chain(Self::values(one)))
+    }
+
+    fn without_secrets(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| {
+            let is_secret = settings::find(name.as_bytes()).is_some_and(|row| row.is_secret);
+            (name.as_str(), if is_secret { "******" } else { value })
+        })
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        self.without_secrets().collect()
+    }
+}
+
+/// Returns the reply to `SENTINEL MASTER`; `None` if there is no such group.
+async fn find(nodes: &ClusterClient, name: &str) -> anyhow::Result<Option<Reply>> {
+    match nodes.query(&["SENTINEL", "MASTER", name]).await? {
+        Ok(reply) => Ok(Some(reply)),
+        Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::NoSuchGroup => Ok(None),
+        Err(refusal) => Err(refused(refusal)),
+    }
+}
+
+pub(super) async fn existing(nodes: &ClusterClient, name: &str) -> anyhow::Result<Reply> {
+    let missing = || {
+        refused(format!(
+            "there is no group {name}. To list the groups: cfgserver group list"
+        ))
+    };
+    find(nodes, name).await?.ok_or_else(missing)
+}
+
+/// Whether an entry of `SENTINEL MASTER` or `SENTINEL REPLICAS` is the instance at `place`.
+fn is_at(entry: &Reply, place: &HostPort) -> bool {
+    Fields::parse(entry).is_ok_and(|fields| {
+        let is_host = ["ip", "host-name"]
+            .iter()
+            .any(|name| fields.get(name) == Some(&place.host));
+        is_host && fields.number("port") == Some(place.port.into())
+    })
+}
+
+/// Whether the instance at `place` is a member of the group whose primary is `primary`.
+pub(super) async fn has_member(
+    nodes: &ClusterClient,
+    (name, primary): (&str, &Reply),
+    place: &HostPort,
+) -> anyhow::Result<bool> {
+    let replicas = query(nodes, &["SENTINEL", "REPLICAS", name]).await?;
+    let replicas = replies::list(&replicas, "the replicas are not a list")?;
+    Ok(replicas.iter().chain([primary]).any(|entry| is_at(entry, place)))
+}
+
+pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name, primary) = (
+        options.change.begin(operator, nodes),
+        options.name.as_str(),
+        &options.primary,
+    );
+    run_command(nodes, async {
+        let settings = Assignments::of(&options.set, &options.login)?;
+        if let Some(known) = find(nodes, name).await? {
+            if !has_member(nodes, (name, &known), primary).await? {
+                return Err(refused(format!(
+                    "group {name} exists, and {primary} is not one of its instances"
+                )));
+            }
+            // Repeating the command must not repoint a group that has failed over since, so change only its settings.
+            let quorum = options.quorum.map(|quorum| ("quorum".to_owned(), quorum.to_string()));
+            let settings = Assignments(settings.0.into_iter().chain(quorum).collect());
+            if !settings.0.is_empty() {
+                change
+                    .send(&Vec::from_iter(
+                        ["SENTINEL", "SET", name].into_iter().chain(settings.words()),
+                    ))
+                    .await?;
+            }
+            let document = json!({ "group": name, "added": false, "settings": settings.to_json() });
+            return Ok(change.report(document, ["Kept", "keep"], &format!("group {name}, which exists")));
+        }
+        let voters = node::members(nodes)
+            .await?
+            .iter()
+            .filter(|node| node.role != "learner")
+            .count() as u32;
+        let quorum = options.quorum.unwrap_or(voters / 2 + 1);
+        let (port, quorum_text) = (primary.port.to_string(), quorum.to_string());
+        let words = ["CFG", "MONITOR", name, &primary.host, &port, &quorum_text];
+        change
+            .send(&Vec::from_iter(words.into_iter().chain(settings.words())))
+            .await?;
+        let problem = match change.is_dry_run() {
+            true => None,
+            false => first_contact(nodes, name).await?,
+        };
+        let too_high = || {
+            format!(
+                "Its quorum exceeds the {}, so it cannot fail over.",
+                count(voters.into(), "voting node")
+            )
+        };
+        let problem = problem.or_else(|| (quorum > voters).then(too_high));
+        let document = json!({
+            "group": name, "added": true, "primary": primary.to_string(), "quorum": quorum, "settings": settings.to_json(), "problem": problem,
+        });
+        change.report(
+            document,
+            ["Added", "add"],
+            &format!("group {name} with primary {primary} and quorum {quorum}"),
+        );
+        problem.iter().for_each(|problem| change.tell(problem));
+        Ok(if problem.is_some() { EXIT_PENDING } else { EXIT_OK })
+    })
+}
+
+/// Waits until a node has read the primary. Returns what is wrong otherwise, and how to mend it.
+async fn first_contact(nodes: &ClusterClient, name: &str) -> anyhow::Result<Option<String>> {
+    let (mut error, operand) = (String::new(), shell::operand(name));
+    for _ in 0..FIRST_CONTACT_POLLS {
+        if let Some(reply) = find(nodes, name).await? {
+            let fields = Fields::parse(&reply)?;
+            error = fields.get("last-error").unwrap_or_default().to_owned();
+            if fields.get("runid").is_some_and(|id| !id.is_empty()) {
+                let is_replica = fields.get("role-reported") == Some("slave");
+                let advice = format!(
+                    "That instance is a replica. Add its primary instead, after: cfgserver group remove {operand}"
+                );
+                return Ok(is_replica.then_some(advice));
+            }
+        }
+        if !error.is_empty() {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let kind = ErrorReplyKind::of(&error);
+    Ok(Some(match error.as_str() {
+        _ if kind.requires_auth() || kind == ErrorReplyKind::WrongPassword => {
+            format!(
+                "The primary refuses the nodes ({error}). To give them its password: cfgserver group set --auth-pass-file FILE {operand}"
+            )
+        }
+        "" => format!("The primary has not replied yet. To see more: cfgserver status {operand}"),
+        error => format!(
+            "The nodes cannot reach the primary ({error}). If its address is wrong: cfgserver group remove {operand}"
+        ),
+    }))
+}
+
+pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
+    run_command(nodes, async {
+        existing(nodes, name).await?;
+        let question = format!("Remove group {name}? Clients will no longer find its primary.");
+        if !change.confirm(&options.confirmation, "group remove", &question)? {
+            return Ok(EXIT_FAILED);
+        }
+        change.send(&["SENTINEL", "REMOVE", name]).await?;
+        Ok(change.report(
+            json!({ "group": name }),
+            ["Removed", "remove"],
+            &format!("group {name}. Its instances keep running"),
+        ))
+    })
+}
+
+fn status_of(about: StatusView, json: bool, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let options = StatusOptions {
+        about: Some(about),
+        full: true,
+        json,
+        ..StatusOptions::default()
+    };
+    status::run(&options, nodes)
+}
+
+pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    status_of(StatusView::Groups, options.json, nodes)
+}
+
+pub fn show(options: &ShowOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let name = options.name.as_str();
+    let settings = block_on(async {
+        existing(nodes, name).await?;
+        query(nodes, &["CFG", "GET", name]).await
+    })?;
+    let code = status_of(StatusView::Group(name.to_owned()), options.json, nodes)?;
+    let mut lines = String::new();
+    for entry in replies::list(&settings, "the settings are not a list")? {
+        let fields = Fields::parse(entry)?;
+        let [name, value, from] = ["name", "value", "from"].map(|field| fields.get(field).unwrap_or_default());
+        if options.full || from != "built-in" {
+            lines += &format!("  {name}={value}  ({from})\n");
+        }
+    }
+    if !options.json && !lines.is_empty() {
+        nodes.print(&format!("\nSettings:\n{lines}"));
+    }
+    Ok(code)
+}
+
+pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
+    run_command(nodes, async {
+        let settings = Assignments::of(&options.settings, &options.login)?;
+        existing(nodes, name).await?;
+        change
+            .send(&Vec::from_iter(
+                ["SENTINEL", "SET", name].into_iter().chain(settings.words()),
+            ))
+            .await?;
+        let shown = Vec::from_iter(
+            settings
+                .without_secrets()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        let document = json!({ "group": name, "settings": settings.to_json() });
+        Ok(change.report(document, ["Set", "set"], &format!("{} for {name}", shown.join(", "))))
+    })
+}
+
+pub fn pause(options: &PauseOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
+    run_command(nodes, async {
+        existing(nodes, name).await?;
+        let end = match options.for_ms {
+            Some(ms) => {
+                change
+                    .send(&[
+                        "SENTINEL",
+                        "SET",
+                        name,
+                        "failover",
+                        "until",
+                        &format!("+{}s", ms.div_ceil(1_000)),
+                    ])
+                    .await?;
+                format!(" for {}", format_duration(ms))
+            }
+            None => {
+                change.send(&["SENTINEL", "SET", name, "failover", "off"]).await?;
+                " until you resume it".to_owned()
+            }
+        };
+        let document = json!({ "group": name, "failover": "off", "for-ms": options.for_ms });
+        Ok(change.report(
+            document,
+            ["Disabled", "disable"],
+            &format!("automatic failover of {name}{end}"),
+        ))
+    })
+}
+
+pub fn resume(options: &ResumeOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
+    run_command(nodes, async {
+        existing(nodes, name).await?;
+        change.send(&["SENTINEL", "SET", name, "failover", "on"]).await?;
+        let document = json!({ "group": name, "failover": "on" });
+        Ok(change.report(
+            document,
+            ["Enabled", "enable"],
+            &format!("automatic failover of {name}"),
+        ))
+    })
+}

@@ -1,0 +1,438 @@
+//! `cfgserver node`.
+
+use std::time::Duration;
+
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, strip_error_code};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::replies::{self, Fields};
+use cfgserver_client::terminal::say_document;
+use cfgserver_io::clock::Clock;
+use cfgserver_model::text::{format_duration, shell};
+use cfgserver_model::{DurationMs, HostPort, NodeId, OrderBy};
+use clap::Args;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{Change, ChangeOptions, Confirmation, ListOptions, query, refused};
+use crate::changes::{parse_duration_arg, run_command};
+use crate::fleet_file::PlanDetail;
+use crate::status::ColumnAlign::{Left, Right};
+use crate::status::{Column, table};
+
+pub const HELP: &str = "\
+Examples:
+  cfgserver node list
+  cfgserver node replace 2                   # node 2 has lost its data
+  cfgserver node replace 2 --with 10.0.0.4   # on another host
+  cfgserver node add 10.0.0.5
+  cfgserver node transfer                    # make another node the leader
+
+Exit codes: 0 done, 2 a node is down or has not joined yet, 1 refused or failed, 64 invalid command line.";
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// A request that fails later than this has timed out while the new node was catching up. An earlier failure is final.
+const CATCHING_UP_MS: DurationMs = 10_000;
+
+#[derive(Debug, Args)]
+pub struct AddOptions {
+    /// Address at which the other nodes reach the new one
+    #[arg(value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
+    address: HostPort,
+    #[command(flatten)]
+    joining: JoinOptions,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+struct JoinOptions {
+    /// Id of the new node [default: an unused one]
+    #[arg(long = "id", id = "new_id", value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
+    new_id: Option<NodeId>,
+    /// How long to wait for the new node
+    #[arg(long = "timeout", value_name = "TIME", default_value = "15m", value_parser = parse_duration_arg)]
+    timeout_ms: DurationMs,
+}
+
+#[derive(Debug, Args)]
+pub struct RemoveOptions {
+    /// The node's id or address
+    #[arg(id = "member", value_name = "NODE")]
+    member: String,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct ReplaceOptions {
+    /// The old node's id or address
+    #[arg(value_name = "NODE")]
+    member: String,
+    /// Address of the new node [default: that of the old one]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
+    with: Option<HostPort>,
+    #[command(flatten)]
+    joining: JoinOptions,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct MoveOptions {
+    /// The node's id or former address
+    #[arg(value_name = "NODE")]
+    member: String,
+    /// The address at which it is running now
+    #[arg(value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
+    address: HostPort,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct TransferOptions {
+    /// The next leader's id or address [default: the most up-to-date node]
+    #[arg(value_name = "NODE")]
+    member: Option<String>,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Member {
+    id: NodeId,
+    address: String,
+    /// `leader`, `follower` or `learner`.
+    pub(super) role: &'static str,
+    down: bool,
+    version: String,
+    /// Whether this node has answered the request.
+    #[serde(skip)]
+    is_asked: bool,
+}
+
+pub(super) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>> {
+    let reply = query(nodes, &["CFG", "NODES"]).await?;
+    let member = |entry| {
+        let fields = Fields::parse(entry)?;
+        let (text, is) = (
+            |name| fields.get(name).unwrap_or_default(),
+            |name| fields.number(name) == Some(1),
+        );
+        anyhow::Ok(Member {
+            id: fields.number("id").unwrap_or_default(),
+            address: text("address").to_owned(),
+            role: match text("role") {
+                _ if is("leader") => "leader",
+                "learner" => "learner",
+                _ => "follower",
+            },
+            down: is("down"),
+            version: text("version").to_owned(),
+            is_asked: is("me"),
+        })
+    };
+    replies::list(&reply, "the nodes are not a list")?
+        .iter()
+        .map(member)
+        .collect()
+}
+
+/// Finds a member by its id, its address or its host.
+fn named<'a>(members: &'a [Member], word: &str) -> anyhow::Result<&'a Member> {
+    let is_it = |member: &&Member| {
+        let host = HostPort::parse_node(&member.address).map(|place| place.host);
+        word.parse() == Ok(member.id) || member.address == word || host.is_ok_and(|host| host == word)
+    };
+    match Vec::from_iter(members.iter().filter(is_it))[..] {
+        [member] => Ok(member),
+        [] => Err(refused(format!(
+            "there is no node {word}. To list the nodes: cfgserver node list"
+        ))),
+        _ => Err(refused(format!("several nodes run on {word}: give an id"))),
+    }
+}
+
+/// Returns a client that avoids a node that is leaving, because that would exit before it replies.
+fn without(nodes: &ClusterClient, members: &[Member], leaving: &Member) -> anyhow::Result<ClusterClient> {
+    let mut others = nodes.clone();
+    if members.len() == 1 {
+        return Err(refused("this is the only node. Add another first, or restore a backup"));
+    }
+    if leaving.is_asked {
+        if nodes.login.password.is_none() && !HostPort::parse_node(&leaving.address)?.is_loopback() {
+            return Err(refused(format!(
+                "run this on another node than {}, which is leaving",
+                leaving.id
+            )));
+        }
+        let rest = members.iter().filter(|member| member.id != leaving.id);
+        others.addresses = rest
+            .map(|member| HostPort::parse_node(&member.address))
+            .collect::<Result<_, _>>()?;
+    }
+    Ok(others)
+}
+
+pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(nodes, async {
+        let members = members(nodes).await?;
+        let columns: [Column<'_, Member>; 5] = [
+            ("ID", Right, &|node| node.id.to_string()),
+            ("ADDRESS", Left, &|node| node.address.clone()),
+            ("ROLE", Left, &|node| node.role.to_owned()),
+            ("STATE", Left, &|node| if node.down { "down" } else { "up" }.to_owned()),
+            ("VERSION", Left, &|node| node.version.clone()),
+        ];
+        say_document(options.json, &members, || {
+            table(&columns, &members, PlanDetail::Full, 0, "", 0)
+        })?;
+        let is_well = members.iter().all(|node| !node.down) && members.iter().any(|node| node.role == "leader");
+        Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
+    })
+}
+
+pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, address) = (options.change.begin(operator, nodes), options.address.to_string());
+    run_command(nodes, async {
+        let members = members(nodes).await?;
+        let known = members.iter().find(|member| member.address == address);
+        if let Some(Member { id, .. }) = known.filter(|known| known.role != "learner") {
+            return Err(refused(format!(
+                "{address} is node {id}. If it has lost its data: cfgserver node replace {id}"
+            )));
+        }
+        let id = options.joining.new_id.or(known.map(|learner| learner.id));
+        let joined = join(change, &members, (id, &options.address), options.joining.timeout_ms).await?;
+        Ok(joined.report(change, json!({}), ["Added", "add"], ""))
+    })
+}
+
+pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(nodes, async {
+        let members = members(nodes).await?;
+        let old @ Member { id, address, .. } = named(&members, &options.member)?;
+        let others = without(nodes, &members, old)?;
+        let change = options.change.begin(operator, &others);
+        if !change.confirm(
+            &options.confirmation,
+            "node remove",
+            &format!("Remove node {id} at {address} for good?"),
+        )? {
+            return Ok(EXIT_FAILED);
+        }
+        change.send(&["CFG", "NODE", "REMOVE", &id.to_string()]).await?;
+        Ok(change.report(
+            json!({ "id": id, "address": address }),
+            ["Removed", "remove"],
+            &format!("node {id} at {address}"),
+        ))
+    })
+}
+
+pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(nodes, async {
+        let members = members(nodes).await?;
+        let old = named(&members, &options.member)?;
+        let (others, old_id) = (without(nodes, &members, old)?, old.id.to_string());
+        let change = options.change.begin(operator, &others);
+        let address = options
+            .with
+            .clone()
+            .map_or_else(|| HostPort::parse_node(&old.address), Ok)?;
+        if let Some(other) = members
+            .iter()
+            .find(|member| member.id != old.id && member.address == address.to_string())
+        {
+            return Err(refused(format!("{address} is node {}", other.id)));
+        }
+        let question = format!("Node {old_id} is running. Replace it all the same?");
+        if !old.down && !change.confirm(&options.confirmation, "replacing a running node", &question)? {
+            return Ok(EXIT_FAILED);
+        }
+        // A running node keeps its vote until its successor has one. A dead one would only raise the majority.
+        let leaves_first = old.down || old.address == address.to_string();
+        let removal = ["CFG", "NODE", "REMOVE", &old_id];
+        if leaves_first && !change.is_dry_run() {
+            change.send(&removal).await?;
+            change.tell(&format!("Removed node {old_id}."));
+        }
+        let joined = join(
+            change,
+            &members,
+            (options.joining.new_id, &address),
+            options.joining.timeout_ms,
+        )
+        .await?;
+        if !leaves_first && joined.has_joined {
+            change.send(&removal).await?;
+        }
+        Ok(joined.report(
+            change,
+            json!({ "replaced": old.id }),
+            ["Replaced", "replace"],
+            &format!("node {old_id} with "),
+        ))
+    })
+}
+
+fn next_id(members: &[Member]) -> NodeId {
+    members.iter().map(|member| member.id).max().unwrap_or(0) + 1
+}
+
+struct Joined {
+    id: NodeId,
+    address: String,
+    has_joined: bool,
+}
+
+impl Joined {
+    fn report(&self, change: Change<'_>, mut document: serde_json::Value, verbs: [&str; 2], before: &str) -> u8 {
+        let Self {
+            id,
+            address,
+            has_joined,
+        } = self;
+        (document["id"], document["address"], document["pending"]) = (json!(id), json!(address), json!(!has_joined));
+        if *has_joined {
+            return change.report(document, verbs, &format!("{before}node {id} at {address}"));
+        }
+        change.report(
+            document,
+            ["Stopped waiting for", ""],
+            &format!("node {id} at {address}"),
+        );
+        change.tell(&format!(
+            "Once it runs: cfgserver node add --id {id} {}",
+            shell::word(address)
+        ));
+        EXIT_PENDING
+    }
+}
+
+/// Adds a node as soon as it runs. The first attempt shows whether an id is free: only the leader knows the retired ones.
+async fn join(
+    change: Change<'_>,
+    members: &[Member],
+    (wanted, address): (Option<NodeId>, &HostPort),
+    timeout_ms: DurationMs,
+) -> anyhow::Result<Joined> {
+    let (clock, mut id, place) = (
+        Clock::start(),
+        wanted.unwrap_or_else(|| next_id(members)),
+        address.to_string(),
+    );
+    let (began, mut last_reason) = (clock.now(), None);
+    // The new node may answer at an old one's address before it can forward a request.
+    let mut others = change.nodes.clone();
+    others.addresses.order_by_key(|other| other == address);
+    let has_joined = loop {
+        if change.is_dry_run() {
+            break true;
+        }
+        let words = ["CFG", "NODE", "ADD", &id.to_string(), &place];
+        let reason = match others.send_change(change.operator, &words).await {
+            Ok(Ok(_)) => break true,
+            Ok(Err(refusal)) if refusal.contains("cannot be reused") || refusal.contains("already a member") => {
+                if wanted.is_some() {
+                    return Err(refused(refusal));
+                }
+                id += 1;
+                continue;
+            }
+            Ok(Err(refusal)) => strip_error_code(&refusal).to_owned(),
+            Err(error) if last_reason.is_none() && clock.now().since(began) < CATCHING_UP_MS => return Err(error),
+            Err(error) => format!("{error:#}"),
+        };
+        if last_reason.is_none() {
+            let seed = members.iter().find(|member| !member.down && member.address != place);
+            change.tell(&start_instructions(id, address, seed.map_or("", |seed| &seed.address)));
+            change.tell(&format!("Waiting up to {} for node {id}.", format_duration(timeout_ms)));
+        }
+        if last_reason.replace(reason.clone()).as_ref() != Some(&reason) {
+            change.tell(&format!("  not yet: {reason}"));
+        }
+        if clock.now().since(began) >= timeout_ms {
+            break false;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    };
+    Ok(Joined {
+        id,
+        address: place,
+        has_joined,
+    })
+}
+
+fn start_instructions(id: NodeId, address: &HostPort, seed: &str) -> String {
+    let settings = [
+        format!("node-id = {id}"),
+        format!("join = \"{seed}\""),
+        format!("advertise = \"{address}\""),
+    ];
+    let (data, config) = ("/var/lib/cfgserver", "/etc/cfgserver/node.toml");
+    format!(
+        "On {host}, with node.toml and cluster.secret as on the other nodes, run as root:\n\n    \
+         systemctl stop cfgserver\n    \
+         install -d -m 700 {data}.before-{id} && find {data} -mindepth 1 -maxdepth 1 -exec mv -t {data}.before-{id} {{}} +\n    \
+         sed -i -E '/^ *(peers|join|node-id|advertise) *=/d' {config}\n    \
+         printf '%s\\n' {} >> {config}\n    \
+         systemctl enable --now cfgserver\n\n\
+         Without the package, start it with an empty data directory, and instead of --peers: --node-id {id} {} {}\n",
+        settings.map(shell::word).join(" "),
+        shell::option("--join", seed),
+        shell::option("--advertise", address),
+        host = address.host,
+    )
+}
+
+pub fn record_move(options: &MoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, address) = (options.change.begin(operator, nodes), options.address.to_string());
+    run_command(nodes, async {
+        let id = named(&members(nodes).await?, &options.member)?.id;
+        change.send(&["CFG", "NODE", "MOVE", &id.to_string(), &address]).await?;
+        Ok(change.report(
+            json!({ "id": id, "address": address }),
+            ["Moved", "move"],
+            &format!("node {id} to {address}"),
+        ))
+    })
+}
+
+pub fn transfer(options: &TransferOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let change = options.change.begin(operator, nodes);
+    run_command(nodes, async {
+        let before = members(nodes).await?;
+        let mut to = options
+            .member
+            .as_ref()
+            .map(|word| named(&before, word).map(|member| member.id))
+            .transpose()?;
+        let id = to.map(|id| id.to_string());
+        change
+            .send(&Vec::from_iter(
+                ["CFG", "LEADER", "TRANSFER"].into_iter().chain(id.as_deref()),
+            ))
+            .await?;
+        if to.is_none() && !change.is_dry_run() {
+            let leader = |members: &[Member]| {
+                members
+                    .iter()
+                    .find(|member| member.role == "leader")
+                    .map(|leader| leader.id)
+            };
+            to = leader(&members(nodes).await?).filter(|id| Some(*id) != leader(&before));
+        }
+        let whom = to.map_or_else(|| "another node".to_owned(), |id| format!("node {id}"));
+        Ok(change.report(
+            json!({ "leader": to }),
+            ["Transferred", "transfer"],
+            &format!("leadership to {whom}"),
+        ))
+    })
+}

@@ -1,0 +1,158 @@
+//! `cfgserver replica`.
+
+use std::time::Duration;
+
+use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::operator::Operator;
+use cfgserver_io::clock::Clock;
+use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow};
+use cfgserver_model::text::shell;
+use cfgserver_model::{DurationMs, HostPort, PlannedWorkMode};
+use clap::Args;
+use serde_json::json;
+
+use super::{Change, ChangeOptions, group, refused};
+use crate::changes::{ProgressPrinter, remaining_work, run_command};
+
+pub const HELP: &str = "\
+A replica that is configured in Redis is discovered, and needs no command. These are maintenance operations: they wait while
+maintenance is paused, and continue if the command is interrupted.
+
+Examples:
+  cfgserver replica add orders 10.0.1.4:6379      # an empty instance
+  cfgserver replica remove orders 10.0.1.2:6379
+
+Exit codes: 0 done, 2 still pending, 1 refused or failed, 64 invalid command line.";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The command stops waiting once the change has been blocked for so long.
+const BLOCKED_MS: DurationMs = 30_000;
+
+#[derive(Debug, Args)]
+pub struct AddOptions {
+    #[command(flatten)]
+    member: MemberOptions,
+    /// Accept an instance that has keys; they are lost
+    #[arg(long)]
+    discard_data: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct RemoveOptions {
+    #[command(flatten)]
+    member: MemberOptions,
+}
+
+#[derive(Debug, Args)]
+struct MemberOptions {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    /// The instance
+    #[arg(value_name = "HOST[:PORT]", value_parser = group::instance)]
+    instance: HostPort,
+    /// Return once the change is recorded
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct ForgetOptions {
+    /// The instance
+    #[arg(value_name = "HOST[:PORT]", value_parser = group::instance)]
+    instance: HostPort,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let MemberOptions {
+        name, instance, change, ..
+    } = &options.member;
+    let change = change.begin(operator, nodes);
+    run_command(nodes, async {
+        group::existing(nodes, name).await?;
+        let place = instance.to_string();
+        let mut words = vec!["CFG", "REPLICA", "ADD", name, &place];
+        words.extend(options.discard_data.then_some("DISCARD-DATA"));
+        change.send(&words).await?;
+        finish(
+            change,
+            &options.member,
+            ["Added", "add"],
+            &format!("{instance} to {name}"),
+        )
+        .await
+    })
+}
+
+pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let MemberOptions {
+        name, instance, change, ..
+    } = &options.member;
+    let change = change.begin(operator, nodes);
+    run_command(nodes, async {
+        let primary = group::existing(nodes, name).await?;
+        if change.is_dry_run() && !group::has_member(nodes, (name, &primary), instance).await? {
+            return Err(refused(format!("{instance} is not an instance of {name}")));
+        }
+        change
+            .send(&["CFG", "REPLICA", "REMOVE", name, &instance.to_string()])
+            .await?;
+        finish(
+            change,
+            &options.member,
+            ["Removed", "remove"],
+            &format!("{instance} from {name}"),
+        )
+        .await
+    })
+}
+
+pub fn forget(options: &ForgetOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, instance) = (options.change.begin(operator, nodes), options.instance.to_string());
+    run_command(nodes, async {
+        change.send(&["CFG", "REPLICA", "FORGET", &instance]).await?;
+        Ok(change.report(json!({ "instance": instance }), ["Forgot", "forget"], &instance))
+    })
+}
+
+/// Waits for the change, and reports it.
+async fn finish(change: Change<'_>, options: &MemberOptions, verbs: [&str; 2], what: &str) -> anyhow::Result<u8> {
+    let is_done = change.is_dry_run() || !options.no_wait && follow(change, &options.name).await?;
+    let document = json!({ "group": options.name, "instance": options.instance.to_string(), "pending": !is_done });
+    if is_done {
+        return Ok(change.report(document, verbs, what));
+    }
+    change.report(document, ["Asked to", ""], &format!("{} {what}", verbs[1]));
+    change.tell(&format!(
+        "To follow it: cfgserver maintenance --watch {}",
+        shell::operand(&options.name)
+    ));
+    Ok(if options.no_wait { EXIT_OK } else { EXIT_PENDING })
+}
+
+/// Prints the progress of a group's changes. Returns whether they have ended; otherwise they need an operator.
+async fn follow(change: Change<'_>, name: &str) -> anyhow::Result<bool> {
+    let (clock, mut progress) = (Clock::start(), ProgressPrinter::default());
+    loop {
+        let Ok(Ok(status)) = remaining_work(change.nodes, Some(name)).await else {
+            return Ok(false);
+        };
+        if status.groups.is_empty() {
+            return Ok(true);
+        }
+        if let Some(lines) = progress.lines(&status, clock.wall(), clock.now()) {
+            change.tell(lines.trim_end());
+        }
+        let is_blocked =
+            |row: &MembersRow| row.phase == MembersPhase::Held || !row.waits.is_empty() && row.waits_ms >= BLOCKED_MS;
+        if status.planned_work != PlannedWorkMode::On || status.groups.iter().any(is_blocked) {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
