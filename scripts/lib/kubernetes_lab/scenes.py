@@ -228,10 +228,16 @@ def scene_moving_in() -> None:
     release.write_to("main by Service", f"moving-main.{DOMAIN}")
     old_client.client = release.writers[-1].client
     release.wait_for_writes()
+
+    def check_old_pods_down() -> None:
+        replicas = str(release.nodes("SENTINEL", "REPLICAS", "main"))
+        expect("the replicas that are down", replicas.count("s_down,"), 2)
+
     with release.step("switchover, and the old pods go", PAUSE_S):
         release.cfgserver("switchover", "main", "--to", f"{release.host('main', 0)}:6379")
         release.settle()
         run("kubectl", "delete", "pods", "old-0", "old-1", "old-sentinel")
+        wait_for("the old pods to be down", check_old_pods_down)
         release.nodes("SENTINEL", "RESET", "main")
 
     def check_members() -> None:

@@ -10,6 +10,7 @@ use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
+use crate::group::Member;
 use crate::instance::{Instance, listed_replicas};
 use crate::nodes::Nodes;
 use crate::redis_config::RedisCommand;
@@ -179,7 +180,8 @@ impl Handover<'_, '_> {
             return Ok(Progress::Impossible("automatic failover is off"));
         }
         let mut successors = Vec::new();
-        for replica in group.replicas.iter().filter(|replica| replica.is_connected) {
+        let is_local = |replica: &&Member| replica.is_connected && !replica.follows_remotely;
+        for replica in group.replicas.iter().filter(is_local) {
             match Instance::at(self.config, replica.place()).info().await {
                 Ok(info) if info.priority != Some(0) => {
                     successors.push(Some(info.memory).filter(|_| replica.can_take_over()))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow};
 use cfgserver_client::ask::request;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::replies::parse_info;
@@ -53,10 +53,11 @@ impl<'a> Instance<'a> {
 
     /// Sends a request that is safe to repeat. A kept connection may have been closed by a change of role.
     pub(crate) async fn call(&mut self, words: &[&str]) -> anyhow::Result<Reply> {
-        if let Some(link) = self.link.take()
-            && let Ok(reply) = self.exchange(link, words).await
-        {
-            return Ok(reply);
+        if let Some(link) = self.link.take() {
+            let outcome = self.exchange(link, words).await;
+            if self.link.is_some() {
+                return outcome;
+            }
         }
         let RunConfig {
             user, password, tls, ..
@@ -73,14 +74,14 @@ impl<'a> Instance<'a> {
         outcome
     }
 
+    /// Keeps the link unless it has failed or needs another login. After its certificate has expired, Redis cannot be dialled again.
     async fn exchange(&mut self, mut link: Link, words: &[&str]) -> anyhow::Result<Reply> {
-        match link.call(&[request(words)], TIMEOUT).await?.pop().context("no reply")? {
-            Reply::Error(refusal) => bail!(refusal),
-            reply => {
-                self.link = Some(link);
-                Ok(reply)
-            }
-        }
+        let outcome = match link.call(&[request(words)], TIMEOUT).await?.pop().context("no reply")? {
+            Reply::Error(refusal) => Err(anyhow!(refusal)),
+            reply => Ok(reply),
+        };
+        self.link = (!outcome.as_ref().is_err_and(is_auth_error)).then_some(link);
+        outcome
     }
 
     pub(crate) async fn info(&mut self) -> anyhow::Result<InstanceInfo> {

@@ -6,11 +6,11 @@ use std::convert::Infallible;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::watch;
-use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, Role};
+use cfgserver_model::{Address, DurationMs, HostPort, InstanceInfo, Instant, Role};
 
 use crate::group::{Group, Member};
 use crate::health::Health;
-use crate::instance::{Instance, is_refusal};
+use crate::instance::{Instance, is_refusal, listed_replicas};
 use crate::monitor::POLL_MS;
 use crate::{RunConfig, sleep_ms};
 
@@ -27,6 +27,8 @@ pub(crate) struct Contact {
     pub(crate) at: Instant,
     /// Whether the nodes have since turned out to be down, rather than out of reach.
     pub(crate) are_nodes_down: bool,
+    /// The replicas that a firewall has since been seen to reject. They look like ended processes once the primary has dropped them.
+    pub(crate) rejected: Vec<Address>,
 }
 
 enum Answer {
@@ -64,12 +66,14 @@ pub(crate) async fn watch(
         let replicas = group.replicas.iter().filter(|replica| replica.is_up());
         let members = Vec::from_iter(std::iter::once(&group.primary).chain(replicas));
         let answers = futures_util::future::join_all(members.iter().map(|member| ask(config, member))).await;
-        let evidence = judge(&Vec::from_iter(members.into_iter().zip(answers)));
+        let mut answers = Vec::from_iter(members.into_iter().zip(answers));
         let mut last = last.borrow_mut();
         // The nodes may have answered meanwhile.
         let Some(contact) = last.as_mut().filter(|contact| contact.at == at) else {
             continue;
         };
+        silence_rejections(&mut answers, &mut contact.rejected);
+        let evidence = judge(&answers);
         // Nodes that had lost the primary would have replaced it by now.
         contact.are_nodes_down |= evidence == Evidence::Followed && away_ms >= group.down_after_ms + SILENCE_MS;
         let reason = match evidence {
@@ -91,10 +95,35 @@ async fn ask(config: &RunConfig, member: &Member) -> Answer {
     }
 }
 
+/// Takes a refusal for silence if the primary still has a link to that replica that acknowledges nothing. A process that ends closes it.
+fn silence_rejections(answers: &mut [(&Member, Answer)], rejected: &mut Vec<Address>) {
+    let [(_, Answer::Info(its)), replicas @ ..] = answers else {
+        return;
+    };
+    let listed = listed_replicas(its);
+    let has_dead_link = usize::try_from(its.acking_replicas.all).is_ok_and(|acking| acking < listed.len());
+    for (replica, answer) in replicas {
+        let is_listed =
+            |line: &HostPort| *line == replica.place() || line.host.eq_ignore_ascii_case(&replica.host_name);
+        let was_rejected = rejected.contains(&replica.address);
+        rejected.retain(|address| *address != replica.address);
+        if matches!(answer, Answer::Refused) && (was_rejected || has_dead_link && listed.iter().any(is_listed)) {
+            rejected.push(replica.address);
+            *answer = Answer::Silent;
+        }
+    }
+}
+
 /// `answers` are those of the primary, and then of the replicas that were up.
 fn judge(answers: &[(&Member, Answer)]) -> Evidence {
     let [(primary, Answer::Info(its)), replicas @ ..] = answers else {
-        return Evidence::Doubt("neither does the last primary".to_owned());
+        let promoted = answers.iter().skip(1).find(|(replica, answer)| {
+            matches!(answer, Answer::Info(info) if info.role == Role::Primary && info.run_id.as_str() == replica.run_id)
+        });
+        return match promoted {
+            Some((replica, _)) => Evidence::Replaced(format!("{} was promoted", replica.address)),
+            None => Evidence::Doubt("neither does the last primary".to_owned()),
+        };
     };
     if its.role != Role::Primary || its.run_id.as_str() != primary.run_id {
         return Evidence::Replaced(format!("{} is no longer the primary", primary.address));
@@ -118,9 +147,14 @@ fn judge(answers: &[(&Member, Answer)]) -> Evidence {
             Answer::Silent if replica.can_take_over() => silent = Some(replica.address),
             Answer::Info(_) | Answer::Silent => {}
         }
-        running += 1;
+        // Another region has only one link to the primary, however many replicas it has.
+        running += u32::from(!replica.follows_remotely);
     }
-    match silent.filter(|_| its.acking_replicas.all < running) {
+    let is_linked = |(replica, answer): &(&Member, Answer)| {
+        replica.follows_remotely && matches!(answer, Answer::Info(info) if info.primary == Some(primary.address))
+    };
+    let links = running + u32::from(replicas.iter().any(is_linked));
+    match silent.filter(|_| its.acking_replicas.all < links) {
         Some(silent) => Evidence::Doubt(format!("{silent} is out of reach, so it may have replaced the primary")),
         None => Evidence::Followed,
     }
@@ -128,12 +162,13 @@ fn judge(answers: &[(&Member, Answer)]) -> Evidence {
 
 #[cfg(test)]
 mod tests {
+    use cfgserver_model::ReplicaLine;
     use cfgserver_model::testing::{ADDRESSES, healthy_info};
 
     use super::*;
 
-    fn judged(acking: u32, [first, second]: [Answer; 2]) -> &'static str {
-        let [primary, one, other] = [0, 1, 2].map(|place| Member {
+    fn members() -> [Member; 3] {
+        [0, 1, 2].map(|place| Member {
             address: ADDRESSES[place],
             host_name: String::new(),
             run_id: ["a", "b", "b"][place].to_owned(),
@@ -143,7 +178,11 @@ mod tests {
             unfit: String::new(),
             is_last_resort: false,
             follows_remotely: false,
-        });
+        })
+    }
+
+    fn judged(acking: u32, [first, second]: [Answer; 2]) -> &'static str {
+        let [primary, one, other] = members();
         let mut its = healthy_info("a", Role::Primary);
         its.acking_replicas.all = acking;
         match judge(&[(&primary, Answer::Info(its.into())), (&one, first), (&other, second)]) {
@@ -172,5 +211,33 @@ mod tests {
         assert_eq!(judged(1, [replica(), Answer::Silent]), "doubt");
         assert_eq!(judged(0, [Answer::Silent, Answer::Silent]), "doubt");
         assert_eq!(judged(1, [replica(), info("b", Role::Primary)]), "replaced");
+    }
+
+    #[test]
+    fn a_promoted_replica_counts_although_the_primary_is_silent() {
+        let [primary, replica, _] = members();
+        let promoted = Answer::Info(healthy_info("b", Role::Primary).into());
+        let evidence = judge(&[(&primary, Answer::Silent), (&replica, promoted)]);
+        assert!(matches!(evidence, Evidence::Replaced(_)), "{evidence:?}");
+    }
+
+    #[test]
+    fn a_firewall_that_rejects_is_not_taken_for_an_ended_process() {
+        let [primary, replica, _] = members();
+        let is_in_doubt = |is_listed: bool, rejected: &mut Vec<Address>| {
+            let mut its = healthy_info("a", Role::Primary);
+            let (address, offset) = (replica.address, 0);
+            its.replicas = is_listed
+                .then_some(ReplicaLine { address, offset })
+                .into_iter()
+                .collect();
+            let mut answers = [(&primary, Answer::Info(its.into())), (&replica, Answer::Refused)];
+            silence_rejections(&mut answers, rejected);
+            matches!(judge(&answers), Evidence::Doubt(_))
+        };
+        let mut rejected = Vec::new();
+        assert!(!is_in_doubt(false, &mut rejected));
+        assert!(is_in_doubt(true, &mut rejected));
+        assert!(is_in_doubt(false, &mut rejected), "also after repl-timeout");
     }
 }

@@ -62,6 +62,7 @@ pub(crate) async fn track_group<'a>(
                         group,
                         at: clock.now(),
                         are_nodes_down,
+                        rejected: Vec::new(),
                     }));
                     if let Some(address) = group.as_ref().map(|group| group.primary.address) {
                         primary.send_if_modified(|known| known.replace(address) != Some(address));

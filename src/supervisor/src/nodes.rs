@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use cfgserver_client::ask::{NodeClient, NodeResult, parse_document, request};
 use cfgserver_client::login::error_text;
 use cfgserver_client::operator::Operator;
-use cfgserver_client::replies::Info;
+use cfgserver_client::replies::{Fields, Info, list};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{HostPort, StartReport, StartRole};
@@ -220,6 +220,15 @@ impl<'a> Nodes<'a> {
     pub(crate) async fn set(&mut self, settings: &[&str]) -> anyhow::Result<()> {
         let words = ["SENTINEL", "SET", self.config.group.as_str()];
         self.require(&[&words, settings].concat()).await
+    }
+
+    /// Returns the user that the nodes log in as on the instances; empty for the default one.
+    pub(crate) async fn auth_user(&mut self) -> anyhow::Result<String> {
+        let words = ["CFG", "GET", self.config.group.as_str(), "auth-user"];
+        let settings = self.change(&words).await?.map_err(|refusal| anyhow!(refusal))?;
+        let entry = list(&settings, "the settings are not a list")?.first();
+        let fields = Fields::parse(entry.context("the nodes do not report auth-user")?)?;
+        Ok(fields.get("value").unwrap_or_default().to_owned())
     }
 
     /// Removes the group's own value of a setting.

@@ -22,9 +22,14 @@ impl Password {
     }
 
     /// Returns the file's password if it is no longer the initial one.
-    pub(crate) fn changed(&self) -> Option<Secret> {
+    fn changed(&self) -> Option<Secret> {
+        self.changed_since(None)
+    }
+
+    /// Returns the file's password if it is not the one that was `applied` last, or else the initial one. So a reverted change counts too.
+    pub(crate) fn changed_since(&self, applied: Option<&Secret>) -> Option<Secret> {
         let current = Secret::read(self.file.as_ref()?, "password file").ok();
-        current.filter(|current| Some(current) != self.initial.as_ref())
+        current.filter(|current| Some(current) != applied.or(self.initial.as_ref()))
     }
 }
 
@@ -33,8 +38,30 @@ pub(crate) fn as_word(password: &Secret) -> String {
     String::from_utf8_lossy(password.bytes()).into_owned()
 }
 
-/// Returns the request that lets a user log in with one more password. An empty user is the default one.
+/// An empty user is the default one.
+pub(crate) fn user_name(user: &str) -> &str {
+    if user.is_empty() { "default" } else { user }
+}
+
+/// Returns the request that lets a user log in with one more password.
 pub(crate) fn grant(user: &str, password: &Secret) -> [String; 4] {
-    let user = if user.is_empty() { "default" } else { user };
-    ["ACL", "SETUSER", user, &format!(">{}", as_word(password))].map(str::to_owned)
+    ["ACL", "SETUSER", user_name(user), &format!(">{}", as_word(password))].map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reverted_password_is_a_change() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let [old, new] = ["old", "new"].map(|text| Secret::new(text.as_bytes()));
+        let password = Password {
+            initial: Some(old.clone()),
+            file: Some(file.path().to_owned()),
+        };
+        std::fs::write(&file, "old\n").unwrap();
+        assert_eq!(password.changed_since(None), None);
+        assert_eq!(password.changed_since(Some(&new)), Some(old));
+    }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context, bail, ensure};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::HostPort;
+use cfgserver_model::access::PasswordHash;
 use cfgserver_model::resp::split_line;
 
 /// Stops a file that includes itself.
@@ -31,6 +32,8 @@ pub struct RedisCommand {
     pub(crate) source: Option<HostPort>,
     /// Whether `requirepass` is one that `CONFIG REWRITE` has appended, and so is from an earlier start.
     pub(crate) has_saved_password: bool,
+    /// The default user's passwords that `CONFIG REWRITE` has appended. They override `requirepass`.
+    pub(crate) saved_hashes: Vec<PasswordHash>,
     /// The last value of each setting.
     settings: BTreeMap<String, String>,
 }
@@ -111,6 +114,10 @@ impl RedisCommand {
                     });
                 }
                 _ => self.file_without_role.extend([line, "\n"]),
+            }
+            if is_appended && depth == 0 && name == "user" && value == "default" {
+                self.saved_hashes =
+                    Vec::from_iter(words.filter_map(|rule| PasswordHash::parse(rule.strip_prefix('#')?)));
             }
             if name == "requirepass" {
                 self.has_saved_password = is_appended && depth == 0;

@@ -75,7 +75,11 @@ impl<'a> Upkeep<'a> {
 
     /// Fails if Redis serves clients without the password that was configured.
     async fn check_password(&self) -> anyhow::Result<()> {
-        if self.config.password.initial.is_none() || !self.config.user.is_empty() {
+        // With `--auth-user`, the password is that user's, and only `requirepass` asks to close the default user.
+        let RunConfig {
+            password, user, redis, ..
+        } = self.config;
+        if redis.password().is_none() && (password.initial.is_none() || !user.is_empty()) {
             return Ok(());
         }
         let (mut anonymous, mut delay_ms) = (Instance::own(self.config).with_password(None), FIRST_POLL_MS);
@@ -85,7 +89,7 @@ impl<'a> Upkeep<'a> {
                     "Redis accepts clients without a password, although one is configured: its ACL rules override requirepass. \
                      Give the user default that password in them"
                 ),
-                Err(fault) if is_auth_error(&fault) => return Ok(()),
+                Err(fault) if is_auth_error(&fault) || fault.to_string().starts_with("NOPERM") => return Ok(()),
                 Err(_) => sleep_ms(delay_ms).await,
             }
             delay_ms = POLL_MS.min(delay_ms + FIRST_POLL_MS);
@@ -121,8 +125,7 @@ impl<'a> Upkeep<'a> {
 
     /// Lets Redis accept a changed password beside the old one, and use it as a replica. Instances that restart know only the new one.
     async fn grant_password(&mut self) -> anyhow::Result<()> {
-        let changed = self.config.password.changed();
-        let Some(password) = changed.filter(|changed| Some(changed) != self.granted.as_ref()) else {
+        let Some(password) = self.config.password.changed_since(self.granted.as_ref()) else {
             return Ok(());
         };
         let granting = async {

@@ -1,6 +1,6 @@
 //! Tells the nodes of changed passwords. They mask the ones that they have, so an instance offers its own when they seem to lack it.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use cfgserver_io::secret::Secret;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use crate::group::Group;
 use crate::instance::Instance;
 use crate::nodes::Nodes;
-use crate::password::as_word;
+use crate::password::{as_word, user_name};
 use crate::{LOG, RunConfig};
 
 #[derive(Default)]
@@ -41,8 +41,18 @@ impl PasswordRollout {
         else {
             return Ok(());
         };
-        let offered = nodes.lock().await.set(&["other-auth-pass", &as_word(password)]).await;
-        offered.context("the nodes may lack this instance's password, and do not take it as other-auth-pass")?;
+        let offering = async {
+            let mut nodes = nodes.lock().await;
+            let theirs = nodes.auth_user().await?;
+            ensure!(
+                user_name(&theirs) == user_name(&config.user),
+                "they log in as the user {}, whose password this process does not know",
+                user_name(&theirs)
+            );
+            nodes.set(&["other-auth-pass", &as_word(password)]).await
+        };
+        let offered = offering.await;
+        offered.context("the nodes may lack this instance's password, and it cannot become their other-auth-pass")?;
         info!(target: LOG, "the nodes have not seen this process: gave them its password as other-auth-pass");
         self.stage = Stage::Offered;
         Ok(())
@@ -85,8 +95,7 @@ impl PasswordRollout {
 
     /// Adds a changed password of `--node-password-file` on the nodes while the old one is known: no instance could start otherwise.
     async fn grant_on_nodes(&mut self, config: &RunConfig, nodes: &Mutex<Nodes<'_>>) -> anyhow::Result<()> {
-        let changed = config.node_password.changed();
-        let Some(password) = changed.filter(|changed| Some(changed) != self.for_nodes.as_ref()) else {
+        let Some(password) = config.node_password.changed_since(self.for_nodes.as_ref()) else {
             return Ok(());
         };
         let granted = nodes.lock().await.grant_own_password(&password).await;

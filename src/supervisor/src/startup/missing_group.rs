@@ -61,7 +61,7 @@ impl Startup<'_, '_> {
             first,
             is_first: first == name,
             saved_ms,
-            has_append_only_file: redis.is_on("appendonly"),
+            has_append_only_file: !redis.append_only_files().is_empty(),
             source,
             has_seen_members: self.has_seen_members,
             running,
@@ -179,7 +179,7 @@ impl Facts<'_> {
             self.has_append_only_file
                 || replica
                     .primary_link_down_ms
-                    .is_none_or(|ms| saved_ms <= ms + SHUTDOWN_MS)
+                    .is_some_and(|ms| saved_ms <= ms + SHUTDOWN_MS)
         });
         follows_me && self.source.is_none() && !replica.loading && (is_current || replica.keys == 0)
     }
