@@ -121,14 +121,30 @@ fn nodes(value: &DeValue<'_>) -> anyhow::Result<Vec<HostPort>> {
     Ok(nodes)
 }
 
-/// Returns where the packaged node of this host listens, if its configuration can be read.
-pub(super) fn local_node() -> Option<HostPort> {
+/// The packaged node of this host.
+pub(super) struct LocalNode {
+    pub(super) address: HostPort,
+    /// The nodes with which it has bootstrapped, or that it has joined.
+    pub(super) peers: Vec<HostPort>,
+}
+
+/// Returns `None` if its configuration cannot be read.
+pub(super) fn local_node() -> Option<LocalNode> {
     let path = Path::new(PACKAGE_FOLDER).join("node.toml");
-    let listen = Layer::from_toml(&fs::read(&path).ok()?, &path).ok()?.listen?;
-    let ip = Some(listen.ip().to_canonical()).filter(|ip| !ip.is_unspecified());
-    Some(HostPort {
-        host: ip.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
-        port: listen.port(),
+    let Layer {
+        listen, peers, join, ..
+    } = Layer::from_toml(&fs::read(&path).ok()?, &path).ok()?;
+    let ip = Some(listen?.ip().to_canonical()).filter(|ip| !ip.is_unspecified());
+    Some(LocalNode {
+        address: HostPort {
+            host: ip.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
+            port: listen?.port(),
+        },
+        peers: peers
+            .into_iter()
+            .flat_map(|peers| peers.addresses.into_values())
+            .chain(join)
+            .collect(),
     })
 }
 

@@ -147,14 +147,12 @@ impl InitArgs {
                     .keys()
                     .map(|id| format!("    cfgserver serve --config {} &\n", path(&format!("node-{id}.toml")))),
             );
-            let first = addresses
-                .values()
-                .next()
-                .filter(|first| **first != crate::import::default_node());
-            let node = first
-                .map(|first| format!(" {}", shell::option("--node", first)))
-                .unwrap_or_default();
-            return text + &format!("\nThen add a group:\n\n    cfgserver group add NAME HOST:PORT{node}\n");
+            let nodes = Vec::from_iter(addresses.values().map(ToString::to_string)).join(",");
+            return text
+                + &format!(
+                    "\nThen add a group:\n\n    export CFGSERVER_NODES={}\n    cfgserver group add NAME HOST:PORT\n",
+                    shell::word(nodes)
+                );
         }
         let hosts = Vec::from_iter(addresses.values().map(|peer| peer.host.as_str())).join(", ");
         text + &format!(

@@ -13,7 +13,7 @@ use cfgserver_model::HostPort;
 use cfgserver_model::text::shell;
 use clap::{Arg, Args, Command, CommandFactory};
 
-use crate::client_file::{self, ClientFile};
+use crate::client_file::{self, ClientFile, LocalNode};
 use crate::import::PrefixedEnv;
 use crate::{CommandLine, EnvVars, Invocation, UsageError};
 
@@ -142,7 +142,18 @@ pub(super) fn nodes(mut line: NodesArgs, variables: EnvVars) -> Result<(ClusterC
     let is_named = is_named || line.port.is_some();
     // The file's password must never go to another cluster.
     let file = file.filter(|file| !is_named || places.iter().all(|place| file.nodes.contains(place)));
-    let local = client_file::local_node().filter(|_| !is_named && file.is_none());
+    let local = client_file::local_node().filter(|_| !is_named);
+    // On a node of another cluster, that node is meant.
+    let is_foreign = |file: &ClientFile, local: &LocalNode| {
+        !local.peers.is_empty()
+            && !local
+                .peers
+                .iter()
+                .chain([&local.address])
+                .any(|peer| file.nodes.contains(peer))
+    };
+    let file = file.filter(|file| !local.as_ref().is_some_and(|local| is_foreign(file, local)));
+    let local = local.filter(|_| file.is_none()).map(|local| local.address);
     if let Some(file) = file {
         let is_set = |name| environment.take(name).is_some();
         let has_login = ["_USER", "_PASSWORD", "_PASSWORD_FILE"].into_iter().any(is_set);

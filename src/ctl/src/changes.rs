@@ -28,5 +28,7 @@ pub use redis_cluster::{
     reshard,
 };
 pub use region::{balance, go_home, switch, take_over};
-pub(super) use run::{CommandRefused, ProgressPrinter, is_confirmed, remaining_work, run_command};
+pub(super) use run::{
+    CommandRefused, ProgressPrinter, is_confirmed, remaining_work, remaining_work_with_retry, run_command,
+};
 pub use run::{forget_proxy, run};

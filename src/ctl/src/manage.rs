@@ -5,7 +5,7 @@ pub mod node;
 pub mod replica;
 pub mod user;
 
-use cfgserver_client::ask::{EXIT_OK, strip_error_code};
+use cfgserver_client::ask::EXIT_OK;
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::say;
@@ -41,7 +41,7 @@ struct Confirmation {
 }
 
 fn refused(why: impl AsRef<str>) -> anyhow::Error {
-    CommandRefused(strip_error_code(why.as_ref()).to_owned()).into()
+    CommandRefused(why.as_ref().to_owned()).into()
 }
 
 async fn query(nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Reply> {
@@ -98,7 +98,7 @@ impl Change<'_> {
             fields.insert("dry-run".to_owned(), self.is_dry_run().into());
             say(&format!("{document}\n"));
         } else if self.is_dry_run() {
-            self.tell(&format!("Would {to_do} {what}."));
+            self.tell(&format!("Would {to_do} {what}, unless the nodes refuse it."));
         } else {
             self.tell(&format!("{done} {what}."));
         }

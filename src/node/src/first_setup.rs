@@ -21,6 +21,11 @@ pub(crate) struct FirstSetup {
     enables_maintenance: bool,
 }
 
+/// Whether the cluster's first user was created, even if it has been deleted since.
+pub(crate) fn has_had_users(state: &State) -> bool {
+    !state.users().is_empty() || state.header().users_changed > 0
+}
+
 fn set_user(name: &str, password: &PasswordHash, rules: &[&str]) -> Option<Command> {
     let password = format!("#{}", password.as_str());
     let rules = rules.iter().copied().chain(["resetpass", &password]);
@@ -53,7 +58,7 @@ impl FirstSetup {
 
     /// Returns the next command, with what it achieves. A cluster with a user or a group is not new: it may be a restored one.
     fn next(&self, state: &State) -> Option<(Command, &'static str)> {
-        if !state.users().is_empty() {
+        if has_had_users(state) {
             return None;
         }
         let is_off = state.header().planned_work == PlannedWorkMode::Off;

@@ -82,6 +82,16 @@ pub(crate) fn follow() {
     );
     laptop.types("cfgserver user remove carts --yes && cfgserver group remove carts --yes");
     is_refused(&laptop, "cfgserver group show carts", "no group carts");
+    // The nodes go on without their first user, and do not create it again.
+    nodes[1]
+        .types("cfgserver user remove stock --yes && cfgserver user remove admin --yes && systemctl restart cfgserver");
+    assert!(
+        !nodes[1]
+            .until("cfgserver user list", "default")
+            .contains("admin  admin")
+    );
+    nodes[2].until("cfgserver status", " OK");
+    is_refused(&laptop, "cfgserver group pause orders", "rejected");
 }
 
 fn daily_tasks(person: &Machine, (group, port): (&str, u16), (old_id, host): (u64, &Machine), new_id: u64) {
@@ -111,7 +121,7 @@ fn daily_tasks(person: &Machine, (group, port): (&str, u16), (old_id, host): (u6
 
     host.types("systemctl stop cfgserver");
     person.until("cfgserver node list", "down");
-    person.starts("replace", &format!("cfgserver node replace {old_id}"));
+    person.starts("replace", &format!("cfgserver node replace {old_id} --yes"));
     let said = person.until("cat /var/log/replace.log", "Waiting");
     said.lines()
         .filter_map(|line| line.strip_prefix("    "))

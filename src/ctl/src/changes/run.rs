@@ -5,7 +5,9 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use anyhow::bail;
-use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, NodeResult, block_on, parse_document};
+use cfgserver_client::ask::{
+    EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, NodeResult, block_on, parse_document, strip_error_code,
+};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{NOTHING_DONE, confirm, say, say_sanitized};
@@ -128,7 +130,8 @@ pub(crate) fn is_confirmed(yes: bool, command: &str, question: &str) -> anyhow::
 
 /// Prints why a request was refused, and returns the exit code.
 pub(super) fn report_refusal(nodes: &ClusterClient, why: &str) -> u8 {
-    if ErrorReplyKind::of(why).states_outcome() {
+    let (kind, why) = (ErrorReplyKind::of(why), strip_error_code(why));
+    if kind.states_outcome() {
         nodes.print_error(&format!("cfgserver: {why}."));
     } else {
         nodes.print_error(&format!("cfgserver: {why}\n{NOTHING_DONE}"));
@@ -147,7 +150,7 @@ pub(crate) async fn remaining_work(
 
 /// Fetches the remaining planned work for a waiting command. Retries while no node can answer,
 /// because the leader may be changing.
-pub(super) async fn remaining_work_with_retry(nodes: &ClusterClient) -> anyhow::Result<PlannedStatus> {
+pub(crate) async fn remaining_work_with_retry(nodes: &ClusterClient) -> anyhow::Result<PlannedStatus> {
     let clock = Clock::start();
     let since = clock.now();
     loop {

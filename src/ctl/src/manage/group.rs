@@ -8,12 +8,13 @@ use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, block_on, reques
 use cfgserver_client::login::{ClusterClient, error_text};
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::{self, Fields};
+use cfgserver_client::terminal::say_document;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{self, SettingValueKind, TABLE};
 use cfgserver_model::text::{count, format_duration, shell};
-use cfgserver_model::{DurationMs, HostPort};
-use cfgserver_state::sentinel::errors::ErrorReplyKind;
+use cfgserver_model::{DurationMs, GroupName, HostPort};
+use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME};
 use clap::Args;
 use serde_json::json;
 
@@ -237,6 +238,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         &options.primary,
     );
     run_command(nodes, async {
+        GroupName::new(name).map_err(|_| refused(INVALID_GROUP_NAME))?;
         let settings = Assignments::of(&options.set, &options.login)?;
         if let Some(known) = find(nodes, name).await? {
             if !has_member(nodes, (name, &known), primary).await? {
@@ -363,16 +365,24 @@ pub fn show(options: &ShowOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
         existing(nodes, name).await?;
         query(nodes, &["CFG", "GET", name]).await
     })?;
-    let code = status_of(StatusView::Group(name.to_owned()), options.json, nodes)?;
-    let mut lines = String::new();
+    let (mut lines, mut values) = (String::new(), serde_json::Map::new());
     for entry in replies::list(&settings, "the settings are not a list")? {
         let fields = Fields::parse(entry)?;
         let [name, value, from] = ["name", "value", "from"].map(|field| fields.get(field).unwrap_or_default());
+        values.insert(name.to_owned(), value.into());
         if options.full || from != "built-in" {
             lines += &format!("  {name}={value}  ({from})\n");
         }
     }
-    if !options.json && !lines.is_empty() {
+    if options.json {
+        let status = block_on(nodes.query_document::<serde_json::Map<_, _>>(&["CFG", "STATUS", name]))?;
+        let mut status = status.map_err(refused)?;
+        status.insert("settings".to_owned(), values.into());
+        say_document(true, &status, String::new)?;
+        return Ok(EXIT_OK);
+    }
+    let code = status_of(StatusView::Group(name.to_owned()), false, nodes)?;
+    if !lines.is_empty() {
         nodes.print(&format!("\nSettings:\n{lines}"));
     }
     Ok(code)

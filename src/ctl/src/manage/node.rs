@@ -1,5 +1,7 @@
 //! `cfgserver node`.
 
+use std::collections::BTreeSet;
+use std::net::ToSocketAddrs as _;
 use std::time::Duration;
 
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, strip_error_code};
@@ -116,6 +118,14 @@ pub(super) struct Member {
     is_asked: bool,
 }
 
+impl Member {
+    /// Whether this node is at `place`, also by another name.
+    fn is_at(&self, place: &HostPort) -> bool {
+        let resolved = |address: &str| BTreeSet::from_iter(address.to_socket_addrs().into_iter().flatten());
+        self.address == place.to_string() || !resolved(&self.address).is_disjoint(&resolved(&place.to_string()))
+    }
+}
+
 pub(super) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>> {
     let reply = query(nodes, &["CFG", "NODES"]).await?;
     let member = |entry| {
@@ -164,6 +174,17 @@ fn without(nodes: &ClusterClient, members: &[Member], leaving: &Member) -> anyho
     if members.len() == 1 {
         return Err(refused("this is the only node. Add another first, or restore a backup"));
     }
+    let voters = Vec::from_iter(
+        members
+            .iter()
+            .filter(|member| member.id != leaving.id && member.role != "learner"),
+    );
+    if 2 * voters.iter().filter(|member| !member.down).count() <= voters.len() {
+        return Err(refused(format!(
+            "without node {}, no majority would be up. Start the other nodes first",
+            leaving.id
+        )));
+    }
     if leaving.is_asked {
         if nodes.login.password.is_none() && !HostPort::parse_node(&leaving.address)?.is_loopback() {
             return Err(refused(format!(
@@ -201,14 +222,23 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
     let (change, address) = (options.change.begin(operator, nodes), options.address.to_string());
     run_command(nodes, async {
         let members = members(nodes).await?;
-        let known = members.iter().find(|member| member.address == address);
+        let known = members.iter().find(|member| member.is_at(&options.address));
         if let Some(Member { id, .. }) = known.filter(|known| known.role != "learner") {
             return Err(refused(format!(
                 "{address} is node {id}. If it has lost its data: cfgserver node replace {id}"
             )));
         }
         let id = options.joining.new_id.or(known.map(|learner| learner.id));
-        let joined = join(change, &members, (id, &options.address), options.joining.timeout_ms).await?;
+        let newcomer = Newcomer {
+            id,
+            address: &options.address,
+            origin: if known.is_some() {
+                Origin::Learner
+            } else {
+                Origin::NewHost
+            },
+        };
+        let joined = join(change, &members, newcomer, options.joining.timeout_ms).await?;
         Ok(joined.report(change, json!({}), ["Added", "add"], ""))
     })
 }
@@ -245,40 +275,79 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
             .with
             .clone()
             .map_or_else(|| HostPort::parse_node(&old.address), Ok)?;
-        if let Some(other) = members
-            .iter()
-            .find(|member| member.id != old.id && member.address == address.to_string())
-        {
-            return Err(refused(format!("{address} is node {}", other.id)));
+        let is_taken = |member: &&Member| {
+            member.id != old.id && member.is_at(&address) || Some(member.id) == options.joining.new_id
+        };
+        if let Some(other) = members.iter().find(is_taken) {
+            return Err(refused(format!(
+                "the new node needs another id and address than node {} at {}",
+                other.id, other.address
+            )));
         }
-        let question = format!("Node {old_id} is running. Replace it all the same?");
-        if !old.down && !change.confirm(&options.confirmation, "replacing a running node", &question)? {
+        let state = if old.down { "down" } else { "running" };
+        let question = format!("Node {old_id} is {state}. Retire it for good, and replace it?");
+        if !change.confirm(&options.confirmation, "node replace", &question)? {
             return Ok(EXIT_FAILED);
         }
+        let newcomer = Newcomer {
+            id: options.joining.new_id,
+            address: &address,
+            origin: if old.is_at(&address) {
+                Origin::SameHost
+            } else {
+                Origin::NewHost
+            },
+        };
         // A running node keeps its vote until its successor has one. A dead one would only raise the majority.
-        let leaves_first = old.down || old.address == address.to_string();
-        let removal = ["CFG", "NODE", "REMOVE", &old_id];
-        if leaves_first && !change.is_dry_run() {
+        let leaves_first = old.down || newcomer.origin == Origin::SameHost;
+        let (removal, has_left) = (["CFG", "NODE", "REMOVE", &old_id], leaves_first && !change.is_dry_run());
+        if has_left {
             change.send(&removal).await?;
             change.tell(&format!("Removed node {old_id}."));
         }
-        let joined = join(
-            change,
-            &members,
-            (options.joining.new_id, &address),
-            options.joining.timeout_ms,
-        )
-        .await?;
+        let joined = match join(change, &members, newcomer, options.joining.timeout_ms).await {
+            Err(error) if has_left => {
+                anyhow::bail!(
+                    "{}. To go on: cfgserver node add {}",
+                    strip_error_code(&error.to_string()),
+                    shell::word(&address)
+                )
+            }
+            joined => joined?,
+        };
         if !leaves_first && joined.has_joined {
             change.send(&removal).await?;
         }
-        Ok(joined.report(
+        let document = json!({ "replaced": old.id });
+        let code = joined.report(
             change,
-            json!({ "replaced": old.id }),
+            document,
             ["Replaced", "replace"],
             &format!("node {old_id} with "),
-        ))
+        );
+        if !leaves_first && !joined.has_joined {
+            change.tell(&format!("Then: cfgserver node remove {old_id}"));
+        }
+        Ok(code)
     })
+}
+
+/// A node that is to join.
+#[derive(Clone, Copy)]
+struct Newcomer<'a> {
+    /// `None` stands for an unused one.
+    id: Option<NodeId>,
+    address: &'a HostPort,
+    origin: Origin,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    NewHost,
+    /// The host of a node that was just removed, and may still be running.
+    SameHost,
+    /// An earlier command has added it, but it does not vote yet. It must keep its data.
+    Learner,
 }
 
 fn next_id(members: &[Member]) -> NodeId {
@@ -315,22 +384,22 @@ impl Joined {
     }
 }
 
-/// Adds a node as soon as it runs. The first attempt shows whether an id is free: only the leader knows the retired ones.
+/// Adds a node as soon as it runs. The attempts also show whether an id is free: only the leader knows the retired ones.
 async fn join(
     change: Change<'_>,
     members: &[Member],
-    (wanted, address): (Option<NodeId>, &HostPort),
+    new: Newcomer<'_>,
     timeout_ms: DurationMs,
 ) -> anyhow::Result<Joined> {
     let (clock, mut id, place) = (
         Clock::start(),
-        wanted.unwrap_or_else(|| next_id(members)),
-        address.to_string(),
+        new.id.unwrap_or_else(|| next_id(members)),
+        new.address.to_string(),
     );
-    let (began, mut last_reason) = (clock.now(), None);
+    let (began, mut last_reason, mut is_instructed) = (clock.now(), None, new.origin == Origin::Learner);
     // The new node may answer at an old one's address before it can forward a request.
     let mut others = change.nodes.clone();
-    others.addresses.order_by_key(|other| other == address);
+    others.addresses.order_by_key(|other| other == new.address);
     let has_joined = loop {
         if change.is_dry_run() {
             break true;
@@ -339,7 +408,7 @@ async fn join(
         let reason = match others.send_change(change.operator, &words).await {
             Ok(Ok(_)) => break true,
             Ok(Err(refusal)) if refusal.contains("cannot be reused") || refusal.contains("already a member") => {
-                if wanted.is_some() {
+                if new.id.is_some() || is_instructed {
                     return Err(refused(refusal));
                 }
                 id += 1;
@@ -349,10 +418,20 @@ async fn join(
             Err(error) if last_reason.is_none() && clock.now().since(began) < CATCHING_UP_MS => return Err(error),
             Err(error) => format!("{error:#}"),
         };
-        if last_reason.is_none() {
+        // The instructions move a data directory away, so give them only if the leader has found no other node there.
+        if let Some(found) = reason
+            .strip_prefix(&format!("node {id} at {place}: "))
+            .filter(|_| !is_instructed)
+        {
+            if !found.starts_with("unreachable") && new.origin != Origin::SameHost {
+                return Err(refused(format!(
+                    "{reason}. For a node that is waiting to be added, pass its id with --id"
+                )));
+            }
             let seed = members.iter().find(|member| !member.down && member.address != place);
-            change.tell(&start_instructions(id, address, seed.map_or("", |seed| &seed.address)));
+            change.tell(&start_instructions(id, new, seed.map_or("", |seed| &seed.address)));
             change.tell(&format!("Waiting up to {} for node {id}.", format_duration(timeout_ms)));
+            is_instructed = true;
         }
         if last_reason.replace(reason.clone()).as_ref() != Some(&reason) {
             change.tell(&format!("  not yet: {reason}"));
@@ -369,25 +448,42 @@ async fn join(
     })
 }
 
-fn start_instructions(id: NodeId, address: &HostPort, seed: &str) -> String {
-    let settings = [
-        format!("node-id = {id}"),
-        format!("join = \"{seed}\""),
-        format!("advertise = \"{address}\""),
+fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>, seed: &str) -> String {
+    let mut settings = vec![
+        ("node-id", id.to_string()),
+        ("join", format!("\"{seed}\"")),
+        ("advertise", format!("\"{address}\"")),
     ];
+    let mut files = "";
+    if origin == Origin::NewHost {
+        let any = if address.ip().is_some_and(|ip| ip.is_ipv4()) {
+            "0.0.0.0"
+        } else {
+            "[::]"
+        };
+        settings.push(("listen", format!("\"{any}:{}\"", address.port)));
+        files =
+            "Copy node.toml and cluster.secret from another node, and correct any other address of that host in it. ";
+    }
+    let names = Vec::from_iter(settings.iter().map(|(name, _)| *name)).join("|");
+    let lines = Vec::from_iter(
+        settings
+            .iter()
+            .map(|(name, value)| shell::word(format!("{name} = {value}"))),
+    )
+    .join(" ");
     let (data, config) = ("/var/lib/cfgserver", "/etc/cfgserver/node.toml");
     format!(
-        "On {host}, with node.toml and cluster.secret as on the other nodes, run as root:\n\n    \
+        "{files}On {}, run as root:\n\n    \
          systemctl stop cfgserver\n    \
          install -d -m 700 {data}.before-{id} && find {data} -mindepth 1 -maxdepth 1 -exec mv -t {data}.before-{id} {{}} +\n    \
-         sed -i -E '/^ *(peers|join|node-id|advertise) *=/d' {config}\n    \
-         printf '%s\\n' {} >> {config}\n    \
+         sed -i -E '/^ *(peers|{names}) *=/d' {config}\n    \
+         printf '%s\\n' {lines} >> {config}\n    \
          systemctl enable --now cfgserver\n\n\
          Without the package, start it with an empty data directory, and instead of --peers: --node-id {id} {} {}\n",
-        settings.map(shell::word).join(" "),
+        address.host,
         shell::option("--join", seed),
         shell::option("--advertise", address),
-        host = address.host,
     )
 }
 

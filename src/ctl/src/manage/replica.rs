@@ -6,14 +6,14 @@ use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_io::clock::Clock;
-use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow};
+use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus};
 use cfgserver_model::text::shell;
 use cfgserver_model::{DurationMs, HostPort, PlannedWorkMode};
 use clap::Args;
 use serde_json::json;
 
 use super::{Change, ChangeOptions, group, refused};
-use crate::changes::{ProgressPrinter, remaining_work, run_command};
+use crate::changes::{ProgressPrinter, remaining_work_with_retry, run_command};
 
 pub const HELP: &str = "\
 A replica that is configured in Redis is discovered, and needs no command. These are maintenance operations: they wait while
@@ -79,13 +79,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let mut words = vec!["CFG", "REPLICA", "ADD", name, &place];
         words.extend(options.discard_data.then_some("DISCARD-DATA"));
         change.send(&words).await?;
-        finish(
-            change,
-            &options.member,
-            ["Added", "add"],
-            &format!("{instance} to {name}"),
-        )
-        .await
+        finish(change, &options.member, true).await
     })
 }
 
@@ -102,13 +96,7 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
         change
             .send(&["CFG", "REPLICA", "REMOVE", name, &instance.to_string()])
             .await?;
-        finish(
-            change,
-            &options.member,
-            ["Removed", "remove"],
-            &format!("{instance} from {name}"),
-        )
-        .await
+        finish(change, &options.member, false).await
     })
 }
 
@@ -121,11 +109,27 @@ pub fn forget(options: &ForgetOptions, operator: &Operator, nodes: &ClusterClien
 }
 
 /// Waits for the change, and reports it.
-async fn finish(change: Change<'_>, options: &MemberOptions, verbs: [&str; 2], what: &str) -> anyhow::Result<u8> {
+async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> anyhow::Result<u8> {
+    let (verbs, what) = match joins {
+        true => (["Added", "add"], format!("{} to {}", options.instance, options.name)),
+        false => (
+            ["Removed", "remove"],
+            format!("{} from {}", options.instance, options.name),
+        ),
+    };
     let is_done = change.is_dry_run() || !options.no_wait && follow(change, &options.name).await?;
+    if is_done && !change.is_dry_run() {
+        let primary = group::existing(change.nodes, &options.name).await?;
+        if group::has_member(change.nodes, (&options.name, &primary), &options.instance).await? != joins {
+            anyhow::bail!(
+                "the change was cancelled. By whom: cfgserver history {}",
+                shell::operand(&options.name)
+            );
+        }
+    }
     let document = json!({ "group": options.name, "instance": options.instance.to_string(), "pending": !is_done });
     if is_done {
-        return Ok(change.report(document, verbs, what));
+        return Ok(change.report(document, verbs, &what));
     }
     change.report(document, ["Asked to", ""], &format!("{} {what}", verbs[1]));
     change.tell(&format!(
@@ -139,8 +143,11 @@ async fn finish(change: Change<'_>, options: &MemberOptions, verbs: [&str; 2], w
 async fn follow(change: Change<'_>, name: &str) -> anyhow::Result<bool> {
     let (clock, mut progress) = (Clock::start(), ProgressPrinter::default());
     loop {
-        let Ok(Ok(status)) = remaining_work(change.nodes, Some(name)).await else {
-            return Ok(false);
+        let all = remaining_work_with_retry(change.nodes).await?;
+        let status = PlannedStatus {
+            planned_work: all.planned_work,
+            groups: all.groups.into_iter().filter(|row| row.group == name).collect(),
+            ..PlannedStatus::default()
         };
         if status.groups.is_empty() {
             return Ok(true);

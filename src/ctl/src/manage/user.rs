@@ -15,12 +15,13 @@ use cfgserver_client::terminal::say_document;
 use cfgserver_io::random;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::access::PasswordHash;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
 
 use super::{ChangeOptions, Confirmation, ListOptions, query, refused};
-use crate::changes::run_command;
+use crate::changes::{CommandRefused, run_command};
 use crate::fleet_file::PlanDetail;
 use crate::status::ColumnAlign::Left;
 use crate::status::{Column, table};
@@ -68,7 +69,8 @@ impl Role {
                  +cfg|proxy"
             }
             Self::Run => {
-                "allchannels +ping +info +subscribe +sentinel +cfg|by +cfg|inherit +cfg|monitor +cfg|start +cfg|status"
+                "allchannels +ping +info +subscribe +sentinel +cfg|by +cfg|get +cfg|inherit +cfg|monitor +cfg|start \
+                 +cfg|status"
             }
             Self::Monitoring => {
                 "+ping +info +role +client|setname +client|setinfo +sentinel|ckquorum +sentinel|master +sentinel|masters \
@@ -168,6 +170,11 @@ pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
     })
 }
 
+/// Whether a refusal shows that the user was not created.
+fn is_final(CommandRefused(why): &CommandRefused) -> bool {
+    ErrorReplyKind::of(why) != ErrorReplyKind::OutcomeUnknown
+}
+
 fn write_password(path: &Path, password: &str) -> anyhow::Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let written = file.and_then(|mut file| writeln!(file, "{password}").and_then(|()| file.sync_all()));
@@ -202,7 +209,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let rules = Vec::from_iter(role.rules());
         let words = [&["ACL", "SETUSER", name, "on", &hash], &rules[..]].concat();
         if let Err(error) = change.send(&words).await {
-            if let Some((file, _)) = created.filter(|_| error.is::<crate::changes::CommandRefused>()) {
+            if let Some((file, _)) = created.filter(|_| error.downcast_ref().is_some_and(is_final)) {
                 _ = fs::remove_file(file);
             }
             return Err(error);
