@@ -25,10 +25,44 @@ const SILENCE_MS: DurationMs = 10_000;
 pub(crate) struct Contact {
     pub(crate) group: Group,
     pub(crate) at: Instant,
-    /// Whether the nodes have since turned out to be down, rather than out of reach.
-    pub(crate) are_nodes_down: bool,
+    /// Whether all nodes have refused the last attempt to connect.
+    pub(crate) do_nodes_refuse: bool,
+    /// When the group was last whole although the nodes were down, rather than out of reach.
+    outlived_nodes_at: Option<Instant>,
     /// The replicas that a firewall has since been seen to reject. They look like ended processes once the primary has dropped them.
-    pub(crate) rejected: Vec<Address>,
+    rejected: Vec<Address>,
+}
+
+impl Contact {
+    pub(crate) fn new(group: Group, at: Instant) -> Self {
+        Self {
+            group,
+            at,
+            do_nodes_refuse: false,
+            outlived_nodes_at: None,
+            rejected: Vec::new(),
+        }
+    }
+
+    /// Returns why the last primary no longer holds. `is_alone` says that no other instance has answered.
+    fn conclude(&mut self, evidence: Evidence, is_alone: bool, now: Instant) -> Option<String> {
+        // A firewall that rejects a replica may reject the nodes too.
+        let are_nodes_gone = self.do_nodes_refuse && self.rejected.is_empty();
+        match evidence {
+            Evidence::Replaced(why) => Some(why),
+            Evidence::Followed => {
+                // Nodes that had lost the primary would have replaced it by now.
+                let has_outlived = now.since(self.at) >= self.group.down_after_ms + SILENCE_MS;
+                if has_outlived || are_nodes_gone || self.outlived_nodes_at.is_some() {
+                    self.outlived_nodes_at = Some(now);
+                }
+                None
+            }
+            // The nodes may return unseen by an instance that has since been cut off from everyone.
+            Evidence::Doubt(_) if are_nodes_gone || self.outlived_nodes_at.is_some() && !is_alone => None,
+            Evidence::Doubt(why) => (now.since(self.outlived_nodes_at.unwrap_or(self.at)) >= SILENCE_MS).then_some(why),
+        }
+    }
 }
 
 enum Answer {
@@ -62,7 +96,6 @@ pub(crate) async fn watch(
         let Some(Contact { group, at, .. }) = last.borrow().as_ref().filter(is_outdated).cloned() else {
             continue;
         };
-        let away_ms = clock.now().since(at);
         let replicas = group.replicas.iter().filter(|replica| replica.is_up());
         let members = Vec::from_iter(std::iter::once(&group.primary).chain(replicas));
         let answers = futures_util::future::join_all(members.iter().map(|member| ask(config, member))).await;
@@ -74,13 +107,8 @@ pub(crate) async fn watch(
         };
         silence_rejections(&mut answers, &mut contact.rejected);
         let evidence = judge(&answers);
-        // Nodes that had lost the primary would have replaced it by now.
-        contact.are_nodes_down |= evidence == Evidence::Followed && away_ms >= group.down_after_ms + SILENCE_MS;
-        let reason = match evidence {
-            Evidence::Replaced(why) => Some(why),
-            Evidence::Doubt(why) if away_ms >= SILENCE_MS && !contact.are_nodes_down => Some(why),
-            Evidence::Doubt(_) | Evidence::Followed => None,
-        };
+        let answered = answers.iter().filter(|(_, answer)| !matches!(answer, Answer::Silent));
+        let reason = contact.conclude(evidence, answered.count() <= 1, clock.now());
         let address = reason.is_none().then_some(group.primary.address);
         primary.send_if_modified(|known| std::mem::replace(known, address) != address);
         health.set_isolation(reason.map(|why| format!("no node answers, and {why}")));
@@ -211,6 +239,27 @@ mod tests {
         assert_eq!(judged(1, [replica(), Answer::Silent]), "doubt");
         assert_eq!(judged(0, [Answer::Silent, Answer::Silent]), "doubt");
         assert_eq!(judged(1, [replica(), info("b", Role::Primary)]), "replaced");
+    }
+
+    #[test]
+    fn nodes_that_were_down_excuse_a_lost_replica_but_not_a_later_cut() {
+        let [primary, replicas @ ..] = members();
+        let group = Group {
+            primary,
+            replicas: replicas.into(),
+            is_promoting: false,
+            has_failover: false,
+            is_managed: true,
+            down_after_ms: 5_000,
+        };
+        let mut contact = Contact::new(group, Instant(0));
+        let mut stops = |evidence, is_alone, at| contact.conclude(evidence, is_alone, Instant(at)).is_some();
+        let doubt = || Evidence::Doubt(String::new());
+        assert!(!stops(Evidence::Followed, false, 60_000));
+        assert!(!stops(doubt(), false, 90_000), "another replica answers");
+        assert!(!stops(Evidence::Followed, false, 100_000));
+        assert!(!stops(doubt(), true, 105_000));
+        assert!(stops(doubt(), true, 115_000));
     }
 
     #[test]

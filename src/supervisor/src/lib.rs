@@ -143,6 +143,12 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
     if !was_stopping {
         handover::report_exit(config, &me, &nodes, clock).await;
     }
+    let files = config.redis.clone();
+    if !status.success()
+        && let Err(error) = tokio::task::spawn_blocking(move || files.discard_snapshot_copy()).await?
+    {
+        tracing::warn!(target: LOG, %error, "cannot remove the append-only copy of the snapshot");
+    }
     Ok(code)
 }
 

@@ -58,12 +58,7 @@ pub(crate) async fn track_group<'a>(
             match answer {
                 Ok(group) => {
                     has_nodes = true;
-                    last.replace(group.clone().map(|group| Contact {
-                        group,
-                        at: clock.now(),
-                        are_nodes_down,
-                        rejected: Vec::new(),
-                    }));
+                    last.replace(group.clone().map(|group| Contact::new(group, clock.now())));
                     if let Some(address) = group.as_ref().map(|group| group.primary.address) {
                         primary.send_if_modified(|known| known.replace(address) != Some(address));
                         health.set_isolation(None);
@@ -72,7 +67,7 @@ pub(crate) async fn track_group<'a>(
                 }
                 Err(fault) => {
                     if let Some(contact) = last.borrow_mut().as_mut() {
-                        contact.are_nodes_down |= are_nodes_down;
+                        contact.do_nodes_refuse = are_nodes_down;
                     }
                     if std::mem::take(&mut has_nodes) {
                         warn!(target: LOG, "keeping the last primary while its replicas follow it: {fault:#}");

@@ -72,6 +72,24 @@ impl RedisCommand {
         Ok(Some(snapshot))
     }
 
+    /// Removes the append-only files if they are only the copy of the snapshot. After a damaged snapshot, Redis would otherwise ignore a
+    /// good one in its place. Blocks.
+    pub(crate) fn discard_snapshot_copy(&self) -> io::Result<()> {
+        let stamp = |file: &Path| fs::metadata(file).and_then(|file| Ok((file.len(), file.modified()?)));
+        let (files, Ok(original)) = (self.append_only_files(), stamp(&self.snapshot())) else {
+            return Ok(());
+        };
+        let adds_nothing = |file: &PathBuf| {
+            file.extension().is_some_and(|extension| extension == "manifest")
+                || stamp(file).is_ok_and(|own| own.0 == 0 || own == original)
+        };
+        let has_copy = files.iter().any(|file| stamp(file).is_ok_and(|own| own == original));
+        match has_copy && files.iter().all(adds_nothing) {
+            true => files.iter().try_for_each(fs::remove_file),
+            false => Ok(()),
+        }
+    }
+
     /// Fails if the ACL file would let everyone in: Redis then ignores `requirepass`, and opens the default user.
     pub(crate) fn check_acl_file(&self, has_password: bool) -> anyhow::Result<()> {
         let file = self.get("aclfile").filter(|file| has_password && !file.is_empty());
@@ -195,6 +213,20 @@ mod tests {
         fs::write(folder.path().join("dump.rdb"), "second").unwrap();
         assert!(!adopts(&["--appendonly", "yes"]));
         assert_eq!(fs::read(folder.path().join("appendonly.aof")).unwrap(), b"first");
+    }
+
+    #[test]
+    fn the_copy_of_a_snapshot_is_discarded_only_without_later_writes() {
+        for (writes, remains) in [("", 0), ("SET", 2)] {
+            let folder = tempfile::tempdir().unwrap();
+            let redis = read(&folder, &["--appendonly", "yes"]);
+            fs::write(folder.path().join("dump.rdb"), "damaged").unwrap();
+            redis.adopt_snapshot().unwrap();
+            fs::create_dir(folder.path().join("appendonlydir")).unwrap();
+            fs::write(folder.path().join("appendonlydir/appendonly.aof.1.incr.aof"), writes).unwrap();
+            redis.discard_snapshot_copy().unwrap();
+            assert_eq!(redis.append_only_files().len(), remains);
+        }
     }
 
     #[test]

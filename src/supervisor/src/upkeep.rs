@@ -75,16 +75,18 @@ impl<'a> Upkeep<'a> {
 
     /// Fails if Redis serves clients without the password that was configured.
     async fn check_password(&self) -> anyhow::Result<()> {
-        // With `--auth-user`, the password is that user's, and only `requirepass` asks to close the default user.
-        let RunConfig {
-            password, user, redis, ..
-        } = self.config;
-        if redis.password().is_none() && (password.initial.is_none() || !user.is_empty()) {
+        if self.config.password.initial.is_none() {
             return Ok(());
         }
+        // With `--auth-user`, the password is that user's, and only `requirepass` asks to close the default user.
+        let may_be_open = !self.config.user.is_empty() && self.config.redis.password().is_none();
         let (mut anonymous, mut delay_ms) = (Instance::own(self.config).with_password(None), FIRST_POLL_MS);
         loop {
             match anonymous.call(&["PING"]).await {
+                Ok(_) if may_be_open => {
+                    warn!(target: LOG, "Redis accepts clients without a password: add \"user default off\" to its ACL rules");
+                    return Ok(());
+                }
                 Ok(_) => bail!(
                     "Redis accepts clients without a password, although one is configured: its ACL rules override requirepass. \
                      Give the user default that password in them"

@@ -134,6 +134,6 @@ volumeClaimTemplates:
       accessModes: [ReadWriteOnce]
       resources: {requests: {storage: {{ required "a volume needs a size: set storage" .storage }}}}
       {{- with .storageClass }}
-      storageClassName: {{ . }}
+      storageClassName: {{ eq . "-" | ternary "" . | quote }}
       {{- end }}
 {{- end }}

@@ -153,7 +153,12 @@ impl Facts<'_> {
                 match replicas.iter().find(|(_, info)| info.keys > 0 && !follows(info)) {
                     None => Ok(Primary::Running(*address)),
                     Some((other, _)) => bail!(
-                        "other instances are running, and {other} does not replicate from the master at {address}"
+                        "other instances are running, and {other} does not replicate from the master at {address}. If that is the \
+                         primary: redis-cli -h {} -p {} REPLICAOF {} {}",
+                        other.ip,
+                        other.port,
+                        address.ip,
+                        address.port
                     ),
                 }
             }
