@@ -47,6 +47,9 @@ pub(super) struct ChangesArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    /// With pause, resume or cancel: only show what would be done
+    #[arg(long, alias = "check")]
+    dry_run: bool,
 }
 
 pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
@@ -73,10 +76,12 @@ pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, 
             },
         },
     };
+    let (dry_run, json) = (line.dry_run, line.json);
+    let options = cfgserver_ctl::manage::ChangeOptions { dry_run, json };
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.nodes, variables)?;
     Ok(invocation_with_nodes(nodes, move |nodes| {
-        changes::run(&wanted, &operator, nodes)
+        changes::run(&wanted, &options, &operator, nodes)
     }))
 }
 

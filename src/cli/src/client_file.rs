@@ -71,7 +71,8 @@ impl ClientFile {
                 let text = argument(value).filter(|text| !text.is_empty());
                 text.ok_or_else(|| format!("{name}: expected a string that is not empty"))
             };
-            let beside = || text().map(|text| Some(folder.join(text)));
+            let in_home = |text: &str| Some(std::env::home_dir()?.join(text.strip_prefix("~/")?));
+            let beside = || text().map(|text| in_home(&text).or_else(|| Some(folder.join(text))));
             match name {
                 "nodes" => file.nodes = nodes(value).map_err(|fault| format!("nodes: {fault}"))?,
                 "user" => file.user = Some(text()?),
@@ -126,16 +127,25 @@ pub(super) struct LocalNode {
     pub(super) address: HostPort,
     /// The nodes with which it has bootstrapped, or that it has joined.
     pub(super) peers: Vec<HostPort>,
+    /// Its TLS files, if it has no port without TLS.
+    pub(super) tls: Option<ClientFile>,
 }
 
 /// Returns `None` if its configuration cannot be read.
 pub(super) fn local_node() -> Option<LocalNode> {
     let path = Path::new(PACKAGE_FOLDER).join("node.toml");
-    let Layer {
-        listen, peers, join, ..
-    } = Layer::from_toml(&fs::read(&path).ok()?, &path).ok()?;
+    let layer = Layer::from_toml(&fs::read(&path).ok()?, &path).ok()?;
+    let (listen, peers, join) = (layer.listen.or(layer.tls_listen), layer.peers, layer.join);
+    let tls = layer.listen.is_none().then(|| ClientFile {
+        tls: true,
+        tls_ca_cert_file: layer.tls_ca_cert_file.or(layer.tls_cert_file.clone()),
+        tls_cert_file: layer.tls_client_cert_file.or(layer.tls_cert_file),
+        tls_key_file: layer.tls_client_key_file.or(layer.tls_key_file),
+        ..ClientFile::default()
+    });
     let ip = Some(listen?.ip().to_canonical()).filter(|ip| !ip.is_unspecified());
     Some(LocalNode {
+        tls,
         address: HostPort {
             host: ip.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
             port: listen?.port(),

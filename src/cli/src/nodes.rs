@@ -47,8 +47,9 @@ impl NodesArgs {
         if !has_nodes {
             self.node = file.nodes;
         }
-        if !has_login && self.node_user.is_none() && self.node_password_file.is_none() {
-            (self.node_user, self.node_password_file) = (file.user, file.password_file);
+        if !has_login && self.node_user.is_none() {
+            self.node_user = file.user;
+            self.node_password_file = self.node_password_file.take().or(file.password_file);
         }
         if self.tls == TlsArgs::default() {
             self.tls = TlsArgs {
@@ -153,8 +154,11 @@ pub(super) fn nodes(mut line: NodesArgs, variables: EnvVars) -> Result<(ClusterC
                 .any(|peer| file.nodes.contains(peer))
     };
     let file = file.filter(|file| !local.as_ref().is_some_and(|local| is_foreign(file, local)));
-    let local = local.filter(|_| file.is_none()).map(|local| local.address);
-    if let Some(file) = file {
+    let (local, local_file) = local
+        .filter(|_| file.is_none())
+        .map(|local| (local.address, local.tls))
+        .unzip();
+    if let Some(file) = file.or(local_file.flatten()) {
         let is_set = |name| environment.take(name).is_some();
         let has_login = ["_USER", "_PASSWORD", "_PASSWORD_FILE"].into_iter().any(is_set);
         line.complete_from(file, is_named, has_login);

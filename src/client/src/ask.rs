@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connect timeout when there is only one node.
 const SINGLE_NODE_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Default request timeout. Longer than a node waits for a leader.
-const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for fleet-wide requests. Longer than the leader may need to query thousands of
 /// instances.
 pub const FLEET_TIMEOUT: Duration = Duration::from_secs(100);

@@ -120,13 +120,15 @@ impl ClientCredentials {
                 || kind.requires_auth() && refusal.to_lowercase().contains("protected") =>
             {
                 format!(
-                    "remote changes need a user. Run this on a node's own host, or create a user there with cfgserver user add, and pass {} \
-                 and {option}",
+                    "from another host, this needs a user. Run it on a node's own host without naming a node, use the client.toml of \
+                     cfgserver init, or pass {} and {option}",
                     option.replace("password-file", "user")
                 )
             }
             _ if kind.requires_auth() => format!("the node requires a password: {option}"),
-            ErrorReplyKind::WrongPassword => format!("the node rejected user {user} or its password: {option}"),
+            ErrorReplyKind::WrongPassword => {
+                format!("the node rejected user {user} or its password: {option}, or password-file in client.toml")
+            }
             ErrorReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
             _ => return None,
         })

@@ -5,10 +5,13 @@ pub mod node;
 pub mod replica;
 pub mod user;
 
-use cfgserver_client::ask::EXIT_OK;
+use anyhow::ensure;
+use cfgserver_client::ask::{CALL_TIMEOUT, EXIT_OK, NodeClient};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
+use cfgserver_client::replies::Info;
 use cfgserver_client::terminal::say;
+use cfgserver_model::HostPort;
 use cfgserver_model::resp::Reply;
 use clap::Args;
 use serde_json::Value;
@@ -24,13 +27,13 @@ pub struct ListOptions {
 
 /// The options of every change.
 #[derive(Debug, Args)]
-struct ChangeOptions {
+pub struct ChangeOptions {
     /// Only show what would be done
     #[arg(long, alias = "check")]
-    dry_run: bool,
+    pub dry_run: bool,
     /// Print JSON
     #[arg(long)]
-    json: bool,
+    pub json: bool,
 }
 
 #[derive(Debug, Args)]
@@ -48,16 +51,29 @@ async fn query(nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Reply> {
     nodes.query(words).await?.map_err(refused)
 }
 
+/// Like `query`, for the commands that a node also answers before it has joined its cluster, from an empty state.
+async fn query_member(nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Reply> {
+    let ask = async |place: &HostPort| {
+        let mut node = NodeClient::connect_to(nodes, place).await?;
+        let info = node.query(&["INFO", "raft"], CALL_TIMEOUT).await?;
+        let cluster = info.ok().map(|info| anyhow::Ok(Info::parse(&info)?.cluster_id()?));
+        let has_joined = cluster.transpose()?.is_none_or(|id| !id.is_empty());
+        ensure!(has_joined, "it has not joined a cluster yet: see its log");
+        node.query(words, CALL_TIMEOUT).await
+    };
+    nodes.try_each(ask).await?.map_err(refused)
+}
+
 /// One run of a command that changes something.
 #[derive(Clone, Copy)]
-struct Change<'a> {
+pub(crate) struct Change<'a> {
     options: &'a ChangeOptions,
     operator: &'a Operator,
     nodes: &'a ClusterClient,
 }
 
 impl ChangeOptions {
-    fn begin<'a>(&'a self, operator: &'a Operator, nodes: &'a ClusterClient) -> Change<'a> {
+    pub(crate) fn begin<'a>(&'a self, operator: &'a Operator, nodes: &'a ClusterClient) -> Change<'a> {
         Change {
             options: self,
             operator,
@@ -93,7 +109,7 @@ impl Change<'_> {
     }
 
     /// Prints the result: `document`, or the verb for what was or would be done, and its object.
-    fn report(self, mut document: Value, [done, to_do]: [&str; 2], what: &str) -> u8 {
+    pub(crate) fn report(self, mut document: Value, [done, to_do]: [&str; 2], what: &str) -> u8 {
         if let Some(fields) = document.as_object_mut().filter(|_| self.options.json) {
             fields.insert("dry-run".to_owned(), self.is_dry_run().into());
             say(&format!("{document}\n"));

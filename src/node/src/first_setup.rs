@@ -13,6 +13,9 @@ use tracing::info;
 use crate::ServeConfig;
 use crate::board::Board;
 
+/// The first administrator.
+pub(crate) const ADMIN: &str = "admin";
+
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct FirstSetup {
@@ -41,7 +44,7 @@ impl FirstSetup {
             .initial_password
             .as_ref()
             .map(|password| PasswordHash::of(password.bytes()));
-        let admin = |hash| set_user("admin", hash, &["on", "allkeys", "allchannels", "allcommands"]);
+        let admin = |hash| set_user(ADMIN, hash, &["on", "allkeys", "allchannels", "allcommands"]);
         Self {
             user: match default {
                 Some(hash) => set_user("default", &hash, &[]),

@@ -24,6 +24,7 @@ use tracing::warn;
 
 use crate::Node;
 use crate::directory_file::{put, take};
+use crate::first_setup::ADMIN;
 
 const REQUEST: &str = "CFGSERVER.password-request";
 const REPLY: &str = "CFGSERVER.password-reply";
@@ -155,7 +156,15 @@ pub async fn serve_requests(node: &Node, dir: &Path) -> Infallible {
 async fn replace(node: &Node, request: &PasswordResetRequest) -> Result<(), String> {
     let password = format!("#{}", request.password.as_str());
     let mut rules = vec!["on", "resetpass", &password];
-    if node.board().state().users().get(request.user.as_str()).is_none() {
+    let state = node.board().state();
+    let users = state.users();
+    if request.user.as_str() == UserName::DEFAULT && users.default_user().is_open() && users.get(ADMIN).is_some() {
+        return Err(format!(
+            "user default has no password, and giving it one would lock out the applications: nothing was changed. \
+             For the administrator's password, pass --user {ADMIN}"
+        ));
+    }
+    if users.get(request.user.as_str()).is_none() {
         rules.extend(["allkeys", "allchannels", "+@all"]);
     }
     let rules: Result<Vec<AclRule>, _> = rules.into_iter().map(|rule| AclRule::new(rule.as_bytes())).collect();

@@ -113,7 +113,7 @@ fn describe(
             format!("the primary was restarted, possibly without its data{or}")
         }
         GroupHealth::OneCopy => against_replicas(selection),
-        GroupHealth::Unknown => unknown(primary).to_owned(),
+        GroupHealth::Unknown => unknown(primary),
     };
     let primary_has = u64::from(health != GroupHealth::NoPrimary);
     GroupCondition {
@@ -244,9 +244,14 @@ fn against_replicas(selection: &Selection) -> String {
     }
 }
 
-fn unknown(primary: Option<&Sighting>) -> &'static str {
+fn unknown(primary: Option<&Sighting>) -> String {
     match primary {
-        Some(sighting) if sighting.locked_out => "the primary rejects the node's credentials or has too many clients",
-        _ => "the node has not seen all instances yet",
+        Some(sighting) if sighting.locked_out => {
+            "the primary rejects the node's credentials or has too many clients".to_owned()
+        }
+        Some(sighting) if !sighting.last_error().is_empty() => {
+            format!("the node cannot read the primary: {}", sighting.last_error())
+        }
+        _ => "the node has not seen all instances yet".to_owned(),
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
         .count();
     // Raft needs a majority of all voters, including those that are down.
     let spare = match up.checked_sub(voters.len() / 2 + 1) {
-        None => "failover is impossible without a majority".to_owned(),
+        None => "failover is impossible without a majority (if they are lost: cfgserver recover --help)".to_owned(),
         Some(0) => "the cluster cannot tolerate another node failure".to_owned(),
         Some(spare) => format!("the cluster can lose {spare} more"),
     };

@@ -13,12 +13,15 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{NOTHING_DONE, confirm, say, say_sanitized};
 use cfgserver_io::clock::Clock;
 use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus};
+use cfgserver_model::text::format_duration;
 use cfgserver_model::{DurationMs, Instant, Timestamp};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use super::progress_bar::{Progress, WorkBar};
 use super::{ChangesAction, ChangesOutput, ForgetProxyOptions};
+use crate::manage::ChangeOptions;
 
 /// Polling interval of `maintenance --watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,9 +58,14 @@ pub(crate) fn run_command(
 }
 
 /// Runs `cfgserver maintenance`: shows, pauses, resumes or cancels planned work. Returns the exit code.
-pub fn run(wanted: &ChangesAction, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+pub fn run(
+    wanted: &ChangesAction,
+    options: &ChangeOptions,
+    operator: &Operator,
+    nodes: &ClusterClient,
+) -> anyhow::Result<u8> {
     run_command(nodes, async {
-        if *wanted == ChangesAction::Resume && !may_act(nodes).await? {
+        if *wanted == ChangesAction::Resume && !options.dry_run && !may_act(nodes).await? {
             return Ok(EXIT_FAILED);
         }
         let words: &[&str] = match wanted {
@@ -68,14 +76,29 @@ pub fn run(wanted: &ChangesAction, operator: &Operator, nodes: &ClusterClient) -
             ChangesAction::Pause(None) => &["PAUSE"],
             ChangesAction::Pause(Some(ms)) => &["PAUSE", "FOR", &ms.div_ceil(1_000).to_string()],
         };
-        let reply = nodes
-            .send_change(operator, &[&["CFG", "CHANGES"], words].concat())
-            .await?;
+        let reply = match (options.dry_run, words) {
+            (true, [_, group]) => remaining_work(nodes, Some(group)).await?.map(drop),
+            (true, _) => remaining_work(nodes, None).await?.map(drop),
+            (false, _) => {
+                let request = [&["CFG", "CHANGES"], words].concat();
+                nodes.send_change(operator, &request).await?.map(drop)
+            }
+        };
         reply.map_err(|refusal| match (ErrorReplyKind::of(&refusal), words) {
             (ErrorReplyKind::NoSuchGroup, [_, group]) => CommandRefused(format!("there is no group '{group}'")),
             _ => CommandRefused(refusal),
         })?;
-        Ok(EXIT_OK)
+        let (verbs, group, for_ms) = match wanted {
+            ChangesAction::Pause(ms) => (["Paused", "pause"], None, *ms),
+            ChangesAction::Cancel(group) => (["Cancelled", "cancel"], Some(group), None),
+            ChangesAction::ResumeGroup(group) => (["Resumed", "resume"], Some(group), None),
+            ChangesAction::Resume | ChangesAction::Show { .. } => (["Resumed", "resume"], None, None),
+        };
+        let of = group.map(|group| format!(" of {group}"));
+        let during = for_ms.map(|ms| format!(" for {}", format_duration(ms)));
+        let what = format!("maintenance{}", of.or(during).unwrap_or_default());
+        let document = json!({ "action": verbs[1], "group": group, "for-ms": for_ms });
+        Ok(options.begin(operator, nodes).report(document, verbs, &what))
     })
 }
 

@@ -13,12 +13,12 @@ use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{self, SettingValueKind, TABLE};
 use cfgserver_model::text::{count, format_duration, shell};
-use cfgserver_model::{DurationMs, GroupName, HostPort};
+use cfgserver_model::{DurationMs, GroupName, HostPort, parse_duration};
 use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME};
 use clap::Args;
 use serde_json::json;
 
-use super::{ChangeOptions, Confirmation, ListOptions, node, query, refused};
+use super::{Change, ChangeOptions, Confirmation, ListOptions, node, query, refused};
 use crate::changes::{parse_duration_arg, run_command};
 use crate::status::{self, StatusOptions, StatusView};
 
@@ -160,7 +160,13 @@ impl Assignments {
         }
         for assignment in &all {
             if let Err(reply) = check_setting(&assignment.0, &request(&Self::values(assignment))) {
-                return Err(refused(error_text(&reply).unwrap_or_default()));
+                let (name, value) = assignment;
+                let is_time = name.ends_with("-milliseconds") || name.ends_with("-timeout");
+                let ms = parse_duration(value).filter(|_| is_time);
+                let hint = ms.map(|ms| format!(": give milliseconds, as in {name}={ms}"));
+                return Err(refused(
+                    error_text(&reply).unwrap_or_default().to_owned() + &hint.unwrap_or_default(),
+                ));
             }
         }
         Ok(Self(all))
@@ -183,8 +189,24 @@ impl Assignments {
     fn without_secrets(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| {
             let is_secret = settings::find(name.as_bytes()).is_some_and(|row| row.is_secret);
-            (name.as_str(), if is_secret { "******" } else { value })
+            (
+                name.as_str(),
+                if is_secret && !value.is_empty() {
+                    "******"
+                } else {
+                    value
+                },
+            )
         })
+    }
+
+    fn to_text(&self) -> String {
+        Vec::from_iter(self.without_secrets().map(|(name, value)| format!("{name}={value}"))).join(", ")
+    }
+
+    fn quorum(&self) -> Option<u32> {
+        let (_, quorum) = self.0.iter().rfind(|(name, _)| name == "quorum")?;
+        quorum.parse().ok()
     }
 
     fn to_json(&self) -> serde_json::Value {
@@ -257,13 +279,17 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
                     .await?;
             }
             let document = json!({ "group": name, "added": false, "settings": settings.to_json() });
-            return Ok(change.report(document, ["Kept", "keep"], &format!("group {name}, which exists")));
+            let changed = match settings.to_text() {
+                text if text.is_empty() => text,
+                text => format!(", and set {text}"),
+            };
+            let what = format!("group {name}, which exists{changed}");
+            return Ok(change.report(document, ["Kept", "keep"], &what));
         }
-        let voters = node::members(nodes)
-            .await?
-            .iter()
-            .filter(|node| node.role != "learner")
-            .count() as u32;
+        if primary.ip().is_none() {
+            enable_host_names(change).await?;
+        }
+        let voters = voters(nodes).await?;
         let quorum = options.quorum.unwrap_or(voters / 2 + 1);
         let (port, quorum_text) = (primary.port.to_string(), quorum.to_string());
         let words = ["CFG", "MONITOR", name, &primary.host, &port, &quorum_text];
@@ -274,13 +300,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             true => None,
             false => first_contact(nodes, name).await?,
         };
-        let too_high = || {
-            format!(
-                "Its quorum exceeds the {}, so it cannot fail over.",
-                count(voters.into(), "voting node")
-            )
-        };
-        let problem = problem.or_else(|| (quorum > voters).then(too_high));
+        let problem = problem.or_else(|| quorum_problem(quorum, voters));
         let document = json!({
             "group": name, "added": true, "primary": primary.to_string(), "quorum": quorum, "settings": settings.to_json(), "problem": problem,
         });
@@ -294,6 +314,27 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
     })
 }
 
+async fn voters(nodes: &ClusterClient) -> anyhow::Result<u32> {
+    let members = node::members(nodes).await?;
+    Ok(members.iter().filter(|node| node.role != "learner").count() as u32)
+}
+
+fn quorum_problem(quorum: u32, voters: u32) -> Option<String> {
+    let nodes = count(voters.into(), "voting node");
+    (quorum > voters).then(|| format!("Its quorum exceeds the {nodes}, so it cannot fail over."))
+}
+
+/// Like Sentinel, the nodes refuse a host name until `resolve-hostnames` is on.
+async fn enable_host_names(change: Change<'_>) -> anyhow::Result<()> {
+    const SETTING: &str = "resolve-hostnames";
+    let current = query(change.nodes, &["SENTINEL", "CONFIG", "GET", SETTING]).await?;
+    if current.value(SETTING).and_then(Reply::as_text) != Some("yes") {
+        change.send(&["SENTINEL", "CONFIG", "SET", SETTING, "yes"]).await?;
+        change.tell(&format!("A host name needs {SETTING}, which this command turns on."));
+    }
+    Ok(())
+}
+
 /// Waits until a node has read the primary. Returns what is wrong otherwise, and how to mend it.
 async fn first_contact(nodes: &ClusterClient, name: &str) -> anyhow::Result<Option<String>> {
     let (mut error, operand) = (String::new(), shell::operand(name));
@@ -304,7 +345,7 @@ async fn first_contact(nodes: &ClusterClient, name: &str) -> anyhow::Result<Opti
             if fields.get("runid").is_some_and(|id| !id.is_empty()) {
                 let is_replica = fields.get("role-reported") == Some("slave");
                 let advice = format!(
-                    "That instance is a replica. Add its primary instead, after: cfgserver group remove {operand}"
+                    "That instance is a replica. To see whether the group has found its primary: cfgserver status {operand}"
                 );
                 return Ok(is_replica.then_some(advice));
             }
@@ -398,13 +439,14 @@ pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> 
                 ["SENTINEL", "SET", name].into_iter().chain(settings.words()),
             ))
             .await?;
-        let shown = Vec::from_iter(
-            settings
-                .without_secrets()
-                .map(|(name, value)| format!("{name}={value}")),
-        );
-        let document = json!({ "group": name, "settings": settings.to_json() });
-        Ok(change.report(document, ["Set", "set"], &format!("{} for {name}", shown.join(", "))))
+        let problem = match settings.quorum() {
+            Some(quorum) => quorum_problem(quorum, voters(nodes).await?),
+            None => None,
+        };
+        let document = json!({ "group": name, "settings": settings.to_json(), "problem": problem });
+        change.report(document, ["Set", "set"], &format!("{} for {name}", settings.to_text()));
+        problem.iter().for_each(|problem| change.tell(problem));
+        Ok(if problem.is_some() { EXIT_PENDING } else { EXIT_OK })
     })
 }
 

@@ -16,7 +16,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{Change, ChangeOptions, Confirmation, ListOptions, query, refused};
+use super::{Change, ChangeOptions, Confirmation, ListOptions, query_member, refused};
 use crate::changes::{parse_duration_arg, run_command};
 use crate::fleet_file::PlanDetail;
 use crate::status::ColumnAlign::{Left, Right};
@@ -127,7 +127,7 @@ impl Member {
 }
 
 pub(super) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>> {
-    let reply = query(nodes, &["CFG", "NODES"]).await?;
+    let reply = query_member(nodes, &["CFG", "NODES"]).await?;
     let member = |entry| {
         let fields = Fields::parse(entry)?;
         let (text, is) = (
@@ -181,7 +181,7 @@ fn without(nodes: &ClusterClient, members: &[Member], leaving: &Member) -> anyho
     );
     if 2 * voters.iter().filter(|member| !member.down).count() <= voters.len() {
         return Err(refused(format!(
-            "without node {}, no majority would be up. Start the other nodes first",
+            "without node {}, no majority would be up. Start the other nodes first; if they are lost, see cfgserver recover --help",
             leaving.id
         )));
     }
@@ -268,7 +268,13 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
 pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let members = members(nodes).await?;
-        let old = named(&members, &options.member)?;
+        let old =
+            named(&members, &options.member).map_err(|fault| match fault.to_string().starts_with("there is no") {
+                true => refused(format!(
+                    "{fault}\nTo finish an interrupted replacement: cfgserver node add HOST"
+                )),
+                false => fault,
+            })?;
         let (others, old_id) = (without(nodes, &members, old)?, old.id.to_string());
         let change = options.change.begin(operator, &others);
         let address = options
@@ -303,7 +309,10 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
         let (removal, has_left) = (["CFG", "NODE", "REMOVE", &old_id], leaves_first && !change.is_dry_run());
         if has_left {
             change.send(&removal).await?;
-            change.tell(&format!("Removed node {old_id}."));
+            change.tell(&format!(
+                "Removed node {old_id}. If this command is interrupted, go on with: cfgserver node add {}",
+                shell::word(&address)
+            ));
         }
         let joined = match join(change, &members, newcomer, options.joining.timeout_ms).await {
             Err(error) if has_left => {
@@ -462,8 +471,7 @@ fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>
             "[::]"
         };
         settings.push(("listen", format!("\"{any}:{}\"", address.port)));
-        files =
-            "Copy node.toml and cluster.secret from another node, and correct any other address of that host in it. ";
+        files = "Copy node.toml and the secrets that it names from another node, with their owners, and correct any other address of that host in it. ";
     }
     let names = Vec::from_iter(settings.iter().map(|(name, _)| *name)).join("|");
     let lines = Vec::from_iter(

@@ -6,7 +6,7 @@ use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_io::clock::Clock;
-use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus};
+use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus, pause_notice};
 use cfgserver_model::text::shell;
 use cfgserver_model::{DurationMs, HostPort, PlannedWorkMode};
 use clap::Args;
@@ -129,7 +129,20 @@ async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> any
     }
     let document = json!({ "group": options.name, "instance": options.instance.to_string(), "pending": !is_done });
     if is_done {
-        return Ok(change.report(document, verbs, &what));
+        let code = change.report(document, verbs, &what);
+        if change.is_dry_run() {
+            let mode = remaining_work_with_retry(change.nodes).await?.planned_work;
+            let notice = match mode {
+                PlannedWorkMode::Off => {
+                    Some("maintenance is disabled. Enable it with: cfgserver maintenance resume".to_owned())
+                }
+                mode => pause_notice(mode, Clock::start().wall()),
+            };
+            notice
+                .iter()
+                .for_each(|notice| change.tell(&format!("It cannot start yet: {notice}")));
+        }
+        return Ok(code);
     }
     change.report(document, ["Asked to", ""], &format!("{} {what}", verbs[1]));
     change.tell(&format!(

@@ -20,7 +20,7 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{ChangeOptions, Confirmation, ListOptions, query, refused};
+use super::{ChangeOptions, Confirmation, ListOptions, query_member, refused};
 use crate::changes::{CommandRefused, run_command};
 use crate::fleet_file::PlanDetail;
 use crate::status::ColumnAlign::Left;
@@ -134,7 +134,7 @@ struct User {
 }
 
 async fn users(nodes: &ClusterClient) -> anyhow::Result<Vec<User>> {
-    let reply = query(nodes, &["ACL", "LIST"]).await?;
+    let reply = query_member(nodes, &["ACL", "LIST"]).await?;
     let lines = replies::list(&reply, "the users are not a list")?
         .iter()
         .filter_map(|line| line.as_text());

@@ -114,7 +114,9 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
         .notes
         .iter()
         .for_each(|note| write_finding(&mut findings, ' ', note, detail));
-    let groups = if status.groups.total() == 0 && status.redis_clusters.is_empty() {
+    let groups = if status.source.cluster.is_empty() {
+        "This node has not joined a cluster yet. Its log says which nodes it waits for.\n".to_owned()
+    } else if status.groups.total() == 0 && status.redis_clusters.is_empty() {
         "There are no groups. Add one with: cfgserver group add NAME HOST:PORT\n".to_owned()
     } else if status.pools.is_empty() {
         all_groups(&status.groups)

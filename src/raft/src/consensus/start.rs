@@ -365,7 +365,7 @@ async fn begin(core: &Arc<ConsensusCore>) -> Result<(), StartError> {
             Ok(())
         }
         ClusterJoinMode::Join => {
-            info!(target: "cfgserver::raft", node = core.me, address = core.node.address, "waiting to be added");
+            info!(target: "cfgserver::raft", node = core.me, address = core.node.address, "waiting to be added: on a member, run cfgserver node add");
             Ok(())
         }
     }
