@@ -49,6 +49,7 @@ use crate::upkeep::Upkeep;
 
 /// The target of this crate's log lines.
 const LOG: &str = "cfgserver::run";
+const TERMINATE_AGAIN: Duration = Duration::from_secs(5);
 
 /// The validated options of `cfgserver run`.
 #[derive(Debug)]
@@ -121,7 +122,8 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         settings.restore();
         loop {
             process::terminate(redis.pid);
-            signals.forward_until_stop(redis.pid).await;
+            // Redis refuses to stop while it writes its first append-only file, as after a full resync, and does not try again.
+            _ = tokio::time::timeout(TERMINATE_AGAIN, signals.forward_until_stop(redis.pid)).await;
         }
     };
     let ended = tokio::select! {

@@ -15,6 +15,7 @@ fn move_in(order: [usize; 2]) {
         let mut client = pods.direct(1);
         assert_eq!(client.call(&["INCR", "count"]), Value::Integer(count));
         assert_eq!(client.call(&["WAIT", "1", "0"]), Value::Integer(1));
+        pods.wait_until_stoppable(pod);
         pods.stop(pod);
         pods.start(pod);
         wait_until("it is ready", FAILOVER, || {

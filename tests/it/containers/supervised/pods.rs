@@ -199,7 +199,11 @@ impl Pods {
         let mut command = Command::new(&self.server);
         command.current_dir(self.folder(pod));
         self.launch(pod, command, &[]);
-        // Redis refuses to shut down while it writes its first append-only file.
+        self.wait_until_stoppable(pod);
+    }
+
+    /// Redis refuses to shut down while it writes its first append-only file, and without `run` nothing repeats the signal.
+    pub(crate) fn wait_until_stoppable(&self, pod: usize) {
         wait_until("Redis is in sync", FAILOVER, || {
             let reply = self.direct(pod).call(&["INFO"]);
             let info = reply.text();
