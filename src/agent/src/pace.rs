@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cfgserver_model::Instant;
+use cfgserver_model::{Address, Instant};
 use cfgserver_state::proxies::COOLDOWN_MS_MAX;
 
 use crate::follow::{OpenSwitch, SwitchKind};
@@ -48,7 +48,7 @@ pub struct SettleFilter {
 struct UnsettledRoute {
     route: Route,
     since: Instant,
-    /// Whether the settled route has this primary already, with the replicas of the previous one.
+    /// Whether the settled route has this primary already, and also the replicas of the previous one.
     keeps_replicas: bool,
 }
 
@@ -95,14 +95,13 @@ impl SettleFilter {
         self.settled.remote.clone_from(&table.remote);
         let shedding_changed = self.settled.shedding != table.shedding;
         self.settled.shedding.clone_from(&table.shedding);
+        self.settled.unreadable.clone_from(&table.unreadable);
         for (group, route) in &table.routes {
-            let held = self
-                .held
-                .get(group)
-                .filter(|held| has_same_addresses(&held.route, route));
+            let held = self.held.get(group);
+            let same = held.filter(|held| has_same_addresses(&held.route, route));
             let held = UnsettledRoute {
                 route: route.clone(),
-                since: held.map_or(now, |held| held.since),
+                since: same.map_or(now, |held| held.since),
                 keeps_replicas: held.is_some_and(|held| held.keeps_replicas),
             };
             self.held.insert(group.clone(), held);
@@ -116,16 +115,21 @@ impl SettleFilter {
         let mut changed = false;
         let (rule, settle_ms) = (self.rule, self.settle_ms);
         let (settled, shedding) = (&mut self.settled.routes, &self.settled.shedding);
+        let unreadable = &self.settled.unreadable;
         self.held.retain(|group, held| {
-            // Right after a switch no replica is in sync with the new primary, so keep reading from the old replicas.
-            let is_switched = |known: &&mut Route| known.primary != held.route.primary;
+            // After a switch the replicas reconnect one by one. Reads stay meanwhile, because each move fails the requests in flight.
+            let is_switched = |known: &&mut Route| held.keeps_replicas || known.primary != held.route.primary;
             if let Some(known) = settled.get_mut(group).filter(is_switched)
                 && rule == SettlePolicy::AddedReplicas
-                && held.route.replicas.is_empty()
             {
-                known.replicas.remove(&held.route.primary);
-                (known.primary, known.version) = (held.route.primary, held.route.version);
-                (held.keeps_replicas, changed) = (true, true);
+                let mut route = held.route.clone();
+                let failing = unreadable.get(group).filter(|_| !route.replicas.is_empty());
+                let stays = |replica: &&Address| {
+                    **replica != held.route.primary && failing.is_none_or(|failing| !failing.contains(replica))
+                };
+                route.replicas.extend(known.replicas.iter().filter(stays));
+                changed |= !has_same_addresses(known, &route);
+                (*known, held.keeps_replicas) = (route, true);
             }
             let before = settled.get(group);
             let wait_ms = before.map_or(0, |before| match rule {
@@ -294,7 +298,7 @@ mod tests {
     };
 
     fn table(routes: &[(&str, u16, u64, &[u16])]) -> RoutingTable {
-        let at = |port: &u16| cfgserver_model::Address::parse("10.0.0.1", &port.to_string()).unwrap();
+        let at = |port: &u16| Address::parse("10.0.0.1", &port.to_string()).unwrap();
         let route = |(group, primary, version, replicas): &(&str, u16, u64, &[u16])| {
             let route = Route {
                 primary: at(primary),
@@ -320,6 +324,20 @@ mod tests {
         assert_eq!(filter.take().routes, table(&[("a", 2, 2, &[3])]).routes);
         assert!(filter.release(Instant(5_000)), "it has not reconnected");
         assert_eq!(filter.take().routes, switched.routes);
+    }
+
+    #[test]
+    fn reads_do_not_leave_a_reconnecting_replica_for_the_former_primary_unless_it_fails() {
+        let before = table(&[("a", 1, 1, &[2, 3])]);
+        let mut filter = SettleFilter::new(SettlePolicy::AddedReplicas, &PACE, before);
+        filter.update(&table(&[("a", 2, 2, &[])]), Instant(0));
+        let mut demoted = table(&[("a", 2, 2, &[1])]);
+        filter.update(&demoted, Instant(10));
+        assert_eq!(filter.take().routes, table(&[("a", 2, 2, &[1, 3])]).routes);
+        let third = table(&[("a", 3, 0, &[])]).routes["a"].primary;
+        demoted.unreadable.insert("a".to_owned(), [third].into());
+        assert!(filter.update(&demoted, Instant(20)) && !filter.is_holding());
+        assert_eq!(filter.take().routes, demoted.routes);
     }
 
     #[test]

@@ -38,6 +38,9 @@ pub struct RoutingTable {
     /// The replicas of each group that reads should move off. Not saved.
     #[serde(skip)]
     pub shedding: BTreeMap<String, BTreeSet<Address>>,
+    /// The replicas of each group that are down or refuse reads, as opposed to being out of sync. Not saved.
+    #[serde(skip)]
+    pub unreadable: BTreeMap<String, BTreeSet<Address>>,
     /// The replicas of each group that are in another region than this host. Not saved.
     #[serde(skip)]
     pub remote: BTreeMap<String, BTreeSet<Address>>,

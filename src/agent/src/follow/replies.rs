@@ -107,12 +107,20 @@ pub(super) fn read_members(primary: Address, reply: &Reply) -> BTreeSet<Address>
 
 /// Parses a SENTINEL REPLICAS reply into the replicas whose field `flag` is 1.
 pub(super) fn read_flagged(reply: &Reply, flag: &str) -> BTreeSet<Address> {
+    read_matching(reply, |fields| fields.get(flag) == Some("1"))
+}
+
+/// Parses a SENTINEL REPLICAS reply into the replicas that cannot serve reads.
+pub(super) fn read_unreadable(reply: &Reply) -> BTreeSet<Address> {
+    read_matching(reply, |fields| !serves_reads(fields))
+}
+
+fn read_matching(reply: &Reply, matches: impl Fn(&Fields<'_>) -> bool) -> BTreeSet<Address> {
     let Reply::Array(entries) = reply else {
         return BTreeSet::new();
     };
     let entries = entries.iter().filter_map(|entry| Fields::parse(entry).ok());
-    let flagged = entries.filter(|fields| fields.get(flag) == Some("1"));
-    flagged.filter_map(|fields| address(&fields)).collect()
+    entries.filter(matches).filter_map(|fields| address(&fields)).collect()
 }
 
 fn is_unknown_group(error: &str) -> bool {
@@ -129,19 +137,24 @@ fn is_quarantined(fields: &Fields<'_>) -> bool {
     fields.get("quarantine").is_some_and(|reason| !reason.is_empty())
 }
 
-/// Whether a replica is reachable, in sync with this primary, and not quarantined.
-fn is_healthy(primary: Address, fields: &Fields<'_>) -> bool {
+/// Whether a replica is reachable, answers reads, and is not quarantined.
+fn serves_reads(fields: &Fields<'_>) -> bool {
     const BAD: [&str; 3] = ["s_down", "o_down", "disconnected"];
     let flags = fields.get("flags").unwrap_or("disconnected");
+    flags.split(',').all(|flag| !BAD.contains(&flag))
+        && !fields.get("last-error").is_some_and(is_not_ready_error)
+        && !is_quarantined(fields)
+}
+
+/// Whether a replica serves reads, and is in sync with this primary.
+fn is_healthy(primary: Address, fields: &Fields<'_>) -> bool {
     let port = primary.port.to_string();
     // A host name cannot be compared with the primary's address, so only an IP address can exclude a replica.
     let host: Option<IpAddr> = fields.get("master-host").and_then(|host| host.parse().ok());
-    flags.split(',').all(|flag| !BAD.contains(&flag))
+    serves_reads(fields)
         && fields.get("master-link-status") == Some("ok")
-        && !fields.get("last-error").is_some_and(is_not_ready_error)
         && host.is_none_or(|host| host.to_canonical() == primary.ip)
         && fields.get("master-port") == Some(port.as_str())
-        && !is_quarantined(fields)
 }
 
 /// Channels whose events can change a group's primary.
@@ -362,7 +375,20 @@ mod tests {
             ("master-port", "1"),
             ("quarantine", "foreign"),
         ]);
+        // The link's status is from the last INFO, and so can be ten seconds older than the reply to PING.
+        let refusing = |port: &'static str, error: &'static str| {
+            map(&[
+                ("ip", "10.0.0.1"),
+                ("port", port),
+                ("flags", "slave"),
+                ("master-link-status", "ok"),
+                ("master-port", "1"),
+                ("last-error", error),
+            ])
+        };
         let answer = Reply::Array(vec![
+            refusing("12", "LOADING Redis is loading the dataset in memory"),
+            refusing("13", "MASTERDOWN Link with MASTER is down"),
             replica("2", "slave", "ok", "1"),
             replica("3", "s_down,slave", "ok", "1"),
             replica("4", "slave,disconnected", "ok", "1"),
@@ -375,6 +401,7 @@ mod tests {
             quarantined,
         ]);
         assert_eq!(read_healthy_replicas(at(1), &answer), Ok([2, 7, 10, 11].map(at).into()));
+        assert_eq!(read_unreadable(&answer), [3, 4, 8, 12, 13].map(at).into());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::NeededGroups;
 use crate::follow::pools::{ProxyLocation, query_owners, query_pool};
 use crate::follow::replies::{
     COORDINATED_CHANNEL, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, READ_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
-    SubscriptionMessage, read_flagged, read_group, read_healthy_replicas, read_members, read_message,
+    SubscriptionMessage, read_flagged, read_group, read_healthy_replicas, read_members, read_message, read_unreadable,
 };
 use crate::follow::{CandidateNode, Connection, Connector, GroupTracker, HANDSHAKE_TIMEOUT, OpenSwitch, in_contact};
 
@@ -291,8 +291,12 @@ impl<'f> Session<'f> {
                     route.replicas = healthy;
                 }
                 let table = &mut self.follower.recorder.saved.table;
-                for (flag, groups) in [("sheds-reads", &mut table.shedding), ("remote", &mut table.remote)] {
-                    match read_flagged(&replicas, flag) {
+                for (found, groups) in [
+                    (read_flagged(&replicas, "sheds-reads"), &mut table.shedding),
+                    (read_flagged(&replicas, "remote"), &mut table.remote),
+                    (read_unreadable(&replicas), &mut table.unreadable),
+                ] {
+                    match found {
                         found if found.is_empty() || !self.follower.has_read_pools => groups.remove(group),
                         found => groups.insert(group.clone(), found),
                     };

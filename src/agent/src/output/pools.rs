@@ -338,6 +338,11 @@ impl TrackedPools {
         })
     }
 
+    /// Whether the proxy's process may still have an earlier ring for some pool.
+    pub(super) fn has_replaced_ring(&self) -> bool {
+        !self.replaced.is_empty()
+    }
+
     /// Records that the proxy now runs with the current config.
     pub(super) fn mark_running(&mut self) {
         self.permit_expired = false;

@@ -12,6 +12,8 @@ use super::sockets::SocketOwner;
 
 /// How long a search that found nothing holds. A proxy that starts meanwhile has no outdated connections.
 const MISSING_MS: DurationMs = 900;
+/// How long a search holds that found only the listener's user. That also happens while the process is exiting.
+const USER_MS: DurationMs = 5_000;
 
 #[derive(Clone)]
 pub(super) struct ProxyProcess {
@@ -35,9 +37,11 @@ impl ProxyProcess {
     /// Returns the result of the last search, unless it is outdated.
     fn known(&self, listen: &str) -> Option<Option<Arc<SocketOwner>>> {
         let last = lock(&self.last).clone().filter(|last| last.listen == listen)?;
-        let is_current = match &last.owner {
-            Some(owner) => !owner.has_exited(),
-            None => self.clock.now().since(last.at) < MISSING_MS,
+        let age_ms = self.clock.now().since(last.at);
+        let is_current = match last.owner.as_deref() {
+            Some(SocketOwner::User(_)) => age_ms < USER_MS,
+            Some(processes) => !processes.has_exited(),
+            None => age_ms < MISSING_MS,
         };
         is_current.then_some(last.owner)
     }

@@ -366,10 +366,15 @@ impl ManagedProxy {
     }
 
     async fn try_apply(&mut self, table: &RoutingTable) -> Result<ApplyOutcome, String> {
+        let holds_names = self.pools.has_replaced_ring();
         let plan = self.write(table).await?;
         let never_started = self.is_to_be_started();
         if !never_started && !self.running.as_ref().is_some_and(|running| running.restart_pending) {
             self.pools.mark_running();
+            if holds_names {
+                // The process has the new rings already: the supervisor or an earlier agent has finished the restart.
+                self.assign_names(&plan, table);
+            }
             return Ok(ApplyOutcome::Unchanged);
         }
         if !never_started && self.pools.permit_expired && !self.permitted && plan.moves.is_empty() {

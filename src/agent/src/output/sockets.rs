@@ -141,6 +141,15 @@ impl SocketOwner {
         if processes.is_empty() {
             processes = with_sockets(&here, self::processes());
         }
+        // A process that has exited during the search must not pass for one that the agent may not inspect.
+        let is_gone = || {
+            own_listeners("self", listen)
+                .iter()
+                .all(|now| here.iter().all(|then| then.inode != now.inode))
+        };
+        if processes.is_empty() && is_gone() {
+            return None;
+        }
         match (
             processes.is_empty(),
             here.into_iter().find(|socket| !socket.user.is_empty()),

@@ -1,8 +1,8 @@
-//! Read pools in planned work, servers that the agent does not route, and handing a proxy back.
+//! Read pools in planned work, proxies and servers that would miss a switch, and handing a proxy back.
 
 use std::collections::BTreeSet;
 
-use cfgserver_test_support::{Lab, SOON, shown, wait_until};
+use cfgserver_test_support::{Lab, SOON, Subscriber, shown, wait_until};
 
 use super::named_fleet::{Instance, NamedFleet, ask, starts};
 
@@ -79,6 +79,70 @@ fn reads_leave_a_replica_before_it_is_drained_or_promoted() {
     let (_, history) = fleet.run(&["history"]);
     assert!(history.contains("about to be promoted"), "{history}");
     assert_eq!((serving(), starts(&agent)), (3 - first, 1));
+}
+
+#[test]
+fn reads_leave_a_replica_that_refuses_them() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(fleet) = NamedFleet::start(&lab) else { return };
+    let (file, listen) = read_pool(&lab, &fleet.alpha[1], "alpha");
+    let mut agent = fleet.agent(&lab, &file, READS);
+    agent.start();
+    wait_until("the proxy reports", SOON, || reported_reads(&fleet).len() == 1);
+    let reported = reported_reads(&fleet);
+    let is_read = |one: &&Instance| reported == [one.address.to_string()];
+    let replica = fleet.alpha.iter().find(is_read).unwrap();
+    let events = Subscriber::everything(fleet.cluster.nodes[0].port);
+    let about = format!("slave {}", replica.address);
+
+    // With a wrong password its link stays down, so it replies MASTERDOWN.
+    replica.call(&["CONFIG", "SET", "replica-serve-stale-data", "no"]);
+    replica.call(&["CONFIG", "SET", "masterauth", "wrong"]);
+    replica.call(&["CLIENT", "KILL", "TYPE", "master"]);
+    events.wait("+unreadable", &about, SOON);
+    wait_until("the other replica serves", SOON, || {
+        ask(&listen, &["GET", "key"]).is_some() && reported_reads(&fleet) != reported
+    });
+    replica.call(&["CONFIG", "SET", "replica-serve-stale-data", "yes"]);
+    events.wait("-unreadable", &about, SOON);
+    assert_eq!(starts(&agent), 1);
+}
+
+#[test]
+fn an_agent_whose_reports_are_refused_fails_every_check_and_blocks_a_drain() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(fleet) = NamedFleet::start(&lab) else { return };
+    let (file, listen) = read_pool(&lab, &fleet.alpha[0], "alpha");
+    let node = &fleet.cluster.nodes[0];
+    let user = ["ACL", "SETUSER", "proxy", "on", ">secret", "allchannels", "+@all"];
+    assert!(node.call(&[&user[..], &["-cfg|proxy"]].concat()).is_ok());
+    let mut agent = fleet.agent(&lab, &file, "");
+    let login = format!(
+        "user = \"proxy\"\npassword-file = \"{}\"\n",
+        lab.secret("agent-password", "secret")
+    );
+    let config = std::fs::read_to_string(agent.file("agent.toml")).unwrap();
+    std::fs::write(agent.file("agent.toml"), login + &config).unwrap();
+    fleet.run(&["changes", "resume"]);
+    let says_so = |(code, said): (i32, String)| code != 0 && said.contains("the nodes refuse");
+    let checked = shown(&agent.run(&["check"]));
+    assert!(says_so(checked.clone()), "{checked:?}");
+    assert_eq!(fleet.run(&["status"]).0, 0, "a check registers no proxy");
+
+    agent.start();
+    wait_until("the agent's status says so", SOON, || {
+        says_so(shown(&agent.run(&["status"])))
+    });
+    wait_until("the cluster's status says so", SOON, || says_so(fleet.run(&["status"])));
+    let drained = drain(&fleet, &fleet.alpha[0], &[]);
+    assert!(says_so(drained.clone()) && drained.1.contains(&listen), "{drained:?}");
+
+    // A new agent reports at once; this one would wait ten seconds.
+    assert!(node.call(&user).is_ok());
+    agent.terminate();
+    agent.start();
+    agent.wait_up_to_date();
+    wait_until("the refusal is forgotten", SOON, || fleet.run(&["status"]).0 == 0);
 }
 
 #[test]

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use cfgserver_agent::{ApplyOutcome, Config, ProxyOutput, RoutingTable, TrackedTopology};
+use cfgserver_io::watch;
 
-use super::folder::{AgentFolder, at, moved, open, table};
+use super::folder::{AgentFolder, at, eventually, moved, open, refused, table};
 use super::names::RESTARTED;
 
 const POOL: &str = "\
@@ -111,6 +112,48 @@ async fn a_host_name_does_not_follow_a_new_primary_with_the_ring_from_before_a_s
     assert!(!folder.read("hosts").contains("10.0.0.9"));
     output.update_host_names(&after_switch(&TWO));
     assert!(folder.read("hosts").contains("10.0.0.9"), "an ordinary failover");
+}
+
+#[tokio::test]
+async fn a_host_name_moves_only_when_the_proxy_has_restarted_with_the_ring_of_a_split() {
+    let folder = folder();
+    folder.write("hosts", "127.0.0.1 localhost\n");
+    let mut output = started(&folder.config(RESTARTED), &known(document(5, "fnv1a_64", &TWO))).await;
+    let has_moved = |file| folder.read(file).contains("10.0.0.9");
+    let split = after_switch(&THREE);
+    folder.script("restart", "false");
+    refused(&output.apply(&split).await);
+    assert!(has_moved("proxy.yml") && !has_moved("hosts"));
+    output.stop().await;
+
+    // The next agent finds the new addresses in the file, and the process still has the old ring.
+    let mut output = started(&folder.config(RESTARTED), &split).await;
+    assert!(!has_moved("hosts"));
+    folder.script("restart", "cp hosts hosts-at-restart");
+    output.permit_restart(true);
+    moved(&output.apply(&split).await);
+    assert!(!has_moved("hosts-at-restart") && has_moved("hosts"));
+}
+
+#[tokio::test]
+async fn host_names_follow_a_failover_without_the_delivery_loop_but_not_a_split() {
+    let folder = folder();
+    folder.write("hosts", "127.0.0.1 localhost\n");
+    let first = known(document(5, "fnv1a_64", &TWO));
+    let output = started(&folder.config(RESTARTED), &first).await;
+    let tables = watch::Sender::new(Arc::new(first));
+    output.follow_primaries(tables.subscribe());
+    let publish = |servers: &[(&str, &str)]| {
+        let mut table = after_switch(servers);
+        table.routes.get_mut("alpha-one").unwrap().version = 7;
+        tables.send_replace(Arc::new(table));
+    };
+    publish(&THREE);
+    // The runtime has one thread, so the task has run by the end of this pause.
+    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    assert!(!folder.read("hosts").contains("10.0.0.9"));
+    publish(&TWO);
+    eventually("the name moves", || folder.read("hosts").contains("10.0.0.9")).await;
 }
 
 /// The cluster has split a group without waiting for this proxy, whose first report was still on its way.

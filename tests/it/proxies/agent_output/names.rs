@@ -8,6 +8,7 @@ use std::time::Duration;
 use cfgserver_agent::{ApplyOutcome, Config, ProxyOutput, RoutingTable};
 use cfgserver_model::Address;
 use cfgserver_test_support::{Client, Lab, Process, SOON, has_program, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::folder::{AgentFolder, eventually, open, table};
 
@@ -191,14 +192,16 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     output.stop().await;
 }
 
+fn pool(port: u16, instance: &Instance) -> String {
+    let server = format!("{}:1 one", instance.address);
+    format!("alpha:\n  listen: 127.0.0.1:{port}\n  redis: true\n  timeout: 400\n  servers:\n   - {server}\n")
+}
+
 /// Starts a proxy whose one server is the first of two instances; returns the port of the proxy as well.
 async fn serving(world: &Lab, folder: &AgentFolder) -> ([Instance; 2], ProxyOutput, u16) {
     let (backend, port) = (world.port(), world.port());
     let instances = HOSTS.map(|host| Instance::start(world, host, backend));
-    let server = format!("{}:1 one", instances[0].address);
-    let pool =
-        format!("alpha:\n  listen: 127.0.0.1:{port}\n  redis: true\n  timeout: 400\n  servers:\n   - {server}\n");
-    folder.write("proxy.yml", &pool);
+    folder.write("proxy.yml", &pool(port, &instances[0]));
     let mut output = open(&config(folder, world.port())).await;
     output.start(&one(&instances[0], 1)).await;
     eventually("the proxy serves its clients", || who(port) == "127.0.0.21").await;
@@ -255,6 +258,62 @@ async fn a_proxy_that_does_not_see_the_new_address_gets_addresses() {
             .contains(&format!("- {}:1 one", second.address))
     );
     eventually("the new primary answers", || who(port) == "127.0.0.22").await;
+    output.stop().await;
+}
+
+/// Installs a file as configuration management does, and has the proxy restarted with it.
+async fn restart_with(folder: &AgentFolder, output: &ProxyOutput, file: &str, port: u16) {
+    folder.write("proxy.yml", file);
+    let process = || output.status().child.unwrap().pid;
+    let before = process();
+    let id = Pid::from_raw(before.unwrap().try_into().unwrap()).unwrap();
+    kill_process(id, Signal::KILL).unwrap();
+    eventually("the proxy has the address of that file", || {
+        process() != before && who(port) == "127.0.0.21"
+    })
+    .await;
+}
+
+/// Acts as the delivery loop until it has restarted the proxy.
+async fn deliver_until_restart(output: &mut ProxyOutput, table: &RoutingTable) {
+    let deadline = cfgserver_test_support::now() + SOON;
+    while !output.template_changed().await || output.apply(table).await == ApplyOutcome::Unchanged {
+        assert!(cfgserver_test_support::now() < deadline, "the agent does not notice");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proxy_that_is_restarted_with_an_old_file_returns_to_the_primary() {
+    let Some(world) = Lab::open().filter(|_| has_program("nutcracker") && may_mount()) else {
+        return;
+    };
+    let folder = AgentFolder::new();
+    let ([first, second], mut output, port) = serving(&world, &folder).await;
+    let old = pool(port, &first);
+    // The address is still right, but the next failover would not reach the proxy.
+    output.template_changed().await;
+    restart_with(&folder, &output, &old, port).await;
+    deliver_until_restart(&mut output, &one(&first, 1)).await;
+    output.apply(&one(&second, 2)).await;
+    eventually("the proxy has names again", || who(port) == "127.0.0.22").await;
+
+    // The agent never sees the old file, so only the proxy's connection shows it.
+    let own = folder.read("proxy.yml");
+    output.stop().await;
+    // A new agent no longer watches the former primary, as the last one does for some seconds.
+    let mut output = open(&config(&folder, world.port())).await;
+    output.start(&one(&second, 2)).await;
+    let mut known = one(&second, 2);
+    known
+        .members
+        .insert("one".to_owned(), members(&[first.address, second.address]));
+    output.apply(&known).await;
+    restart_with(&folder, &output, &old, port).await;
+    folder.write("proxy.yml", &own);
+    deliver_until_restart(&mut output, &known).await;
+    eventually("the primary answers", || who(port) == "127.0.0.22").await;
+    assert_eq!(output.status().names_fault, None);
     output.stop().await;
 }
 

@@ -130,11 +130,10 @@ impl ManagedProxy {
 
     /// Looks at the proxy's file, process and connections. Returns whether the table must be applied again.
     pub(super) async fn observe(&mut self) -> bool {
-        let is_settled = self.running.as_ref().is_some_and(|running| !running.restart_pending);
         let listen = self
             .template
             .listen()
-            .filter(|_| is_settled && self.proxy.kind == ProxyKind::Nutcracker);
+            .filter(|_| self.running.is_some() && self.proxy.kind == ProxyKind::Nutcracker);
         let Some(listen) = listen.map(str::to_owned) else {
             return false;
         };
@@ -160,7 +159,9 @@ impl ManagedProxy {
             .into_keys()
             .filter(|address| !expected.contains(address));
 
-        let (observed, is_in_place) = (&mut self.observed, self.proxy.output == self.proxy.template);
+        // An edit in place is read as a template, in which a host name and its address are the same.
+        let reads_edits = self.is_in_place() && !self.uses_names();
+        let observed = &mut self.observed;
         let strays = observed.strays.clone();
         if process.is_some() && observed.trusted_process.is_some() && process != observed.trusted_process {
             observed.restarted_for.clear();
@@ -168,7 +169,11 @@ impl ManagedProxy {
         let has_other_file = observed.see_process(process, file, now);
         let has_old_address = observed.see_connections(&wrong.collect(), now);
         let is_new_file = observed.seen_file.replace(file) != Some(file) && observed.is_changed(file);
-        let has_news = is_new_file && !is_in_place || strays != observed.strays;
+        let has_news = is_new_file && !reads_edits || strays != observed.strays;
+        if self.running.as_ref().is_some_and(|running| running.restart_pending) {
+            // A restart is due already. If it keeps failing, the wrong connections must still be reported.
+            return has_news;
+        }
         if has_other_file {
             warn!(target: "cfgserver::agent", "the proxy was started while another program had changed its file, restarting it");
         } else if has_old_address {
