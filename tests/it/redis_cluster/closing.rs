@@ -42,6 +42,15 @@ impl<'a> Slot<'a> {
             .call(&[&["MIGRATE", &ip, &port, &key, "0", "5000"], options].concat());
     }
 
+    /// Replaces a key with a collection that is too large for a listpack.
+    fn make_large(&self, key: usize, command: &str) {
+        let key = format!("{}{key}", self.tag);
+        let members = Vec::from_iter((0..2_000).map(|number| format!("m{number}")));
+        let words = [command, &key].into_iter().chain(members.iter().map(String::as_str));
+        self.from.call(&["DEL", &key]);
+        self.from.call(&Vec::from_iter(words));
+    }
+
     fn keys(&self) -> [usize; 2] {
         [self.from, self.to].map(|server| server.number(&["CLUSTER", "COUNTKEYSINSLOT", &self.number]))
     }
@@ -50,7 +59,7 @@ impl<'a> Slot<'a> {
 #[test]
 fn slots_are_closed_wherever_a_migration_has_stopped() {
     type Leave = fn(&Slot<'_>);
-    let cases: [(&str, Leave, [usize; 2]); 8] = [
+    let cases: [(&str, Leave, [usize; 2]); 9] = [
         (
             "only imported",
             |slot| slot.set(slot.to, &["IMPORTING", &slot.from.id()]),
@@ -81,6 +90,16 @@ fn slots_are_closed_wherever_a_migration_has_stopped() {
         (
             "a key is on both, with one value",
             |slot| (slot.open(4), slot.migrate(5, &["COPY"])).1,
+            [0, 10],
+        ),
+        (
+            "a large hash and a large set are on both, stored in different orders",
+            |slot| {
+                slot.make_large(5, "HSET");
+                slot.make_large(6, "SADD");
+                slot.open(4);
+                [5, 6].into_iter().for_each(|key| slot.migrate(key, &["COPY"]));
+            },
             [0, 10],
         ),
     ];

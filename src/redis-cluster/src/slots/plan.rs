@@ -401,7 +401,8 @@ impl<'a> SlotPlanner<'a> {
             let is_atomic = self.is_atomic_between(giver, taker);
             atomic += u64::from(is_atomic);
             let waits_for_replicas = |report: &&ClusterNodeReport| {
-                report.instance_info.release.replicates_setslot() && !report.instance_info.replicas.is_empty()
+                let info = &report.instance_info;
+                info.release.replicates_setslot() && info.replicas.len() + info.named_replicas.len() > 0
             };
             let round_trips = 2 * [giver.report, taker.report]
                 .into_iter()

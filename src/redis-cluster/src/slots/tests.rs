@@ -1,8 +1,8 @@
 //! The steps of one slot, the choice of slots, the plans, and the steps of the work. `h2` is host 2, and `#4` the id of node 4.
 
 use cfgserver_model::{
-    AtomicMigration, BalanceMetric, ClusterShape, Lineage, LoadedKeys, Role, ServerRelease, SlotGoal, SlotOptions,
-    SlotSize, SlotSizes, SlotWork, Slots, Timestamp,
+    AtomicMigration, BalanceMetric, ClusterShape, Lineage, LoadedKeys, ReplicaLine, Role, ServerRelease, SlotGoal,
+    SlotOptions, SlotSize, SlotSizes, SlotWork, Slots, Timestamp,
 };
 
 use super::level::{AIM_PERCENT, SlotOwners};
@@ -129,6 +129,15 @@ fn release(bench: &mut MockCluster, release: &ServerRelease) {
     (1..=8).for_each(|node| bench.info(node).release = release.clone());
 }
 
+/// Each primary lists its replica as connected.
+fn replicated(bench: &mut MockCluster, to: &ServerRelease) {
+    release(bench, to);
+    for node in 1..=3 {
+        let address = at(node + 3);
+        bench.info(node).replicas = vec![ReplicaLine { address, offset: 0 }];
+    }
+}
+
 /// The recorded work, or else new work.
 fn goal(bench: &MockCluster) -> SlotWork {
     let goal = match bench.cluster().config.shape.shards {
@@ -178,6 +187,9 @@ const PLANS: &[ClusterTestCase] = &[
     ("a newer replica", |b| b.info(5).release = ServerRelease::redis("8.4.0"), "memory .."),
     ("too few databases", |b| b.answers(1).last_database = Some(3), "refused: h2:7002 cannot accept keys: it has 1 database, and h1:7001 has keys in database 3.."),
     ("key by key on request", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.configure(|config| config.migration.key_by_key = true) }, "..s, key by key;.."),
+    ("Valkey waits for replicas", |b| replicated(b, &ServerRelease::valkey("8.1.0")), "..about 40 s, key by key;.."),
+    ("Valkey without replicas", |b| release(b, &ServerRelease::valkey("8.1.0")), "..about 2 s, key by key;.."),
+    ("Redis does not wait for them", |b| replicated(b, &ServerRelease::redis("8.2.0")), "..about 2 s, key by key;.."),
     ("a rate", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.configure(|config| config.migration.rate = "100kb/s".parse().ok()) }, "..about 58 s at 100kb/s, key by key;.."),
     ("the named shard leaves", |b| { shape(b, 2, 1); b.configure(|config| config.remove_first = vec![at(4)]) }, "leaving   h1:7001, h2:7004:.."),
     ("a mistyped one", |b| { shape(b, 2, 1); b.configure(|config| config.remove_first = vec![at(7)]) }, "refused: h3:7007 in remove-first is not in any shard of carts"),
