@@ -30,6 +30,10 @@ fn transactions_members_and_capped_streams_are_right_after_a_partition() {
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
     let first = "RPUSH top old, SET tries 1 EX 600, ZADD online 1 gone, HSET room title 1, SET hits 0 EX 600";
     atomically(&regions, BJ, first);
+    for name in [1, 2] {
+        let first = format!("SET count:{name} 10, HSET cart:{name} old 1, RPUSH list:{name} old");
+        atomically(&regions, BJ, &first);
+    }
     regions.wait_equal();
 
     regions.cut();
@@ -43,6 +47,15 @@ fn transactions_members_and_capped_streams_are_right_after_a_partition() {
     ] {
         atomically(&regions, NJ, older);
     }
+    // The same in each direction, and without transactions, as through twemproxy.
+    let one_by_one = |sides: [usize; 2], commands: &str| {
+        for (side, name) in sides.into_iter().zip(["1", "2"]) {
+            for command in commands.replace('@', name).split(", ") {
+                regions.call(side, &Vec::from_iter(command.split(' ')));
+            }
+        }
+    };
+    one_by_one([BJ, NJ], "DEL count:@, DEL cart:@, DEL list:@, RPUSH list:@ a b");
     // Far enough apart for the clocks to order them.
     std::thread::sleep(Duration::from_secs(2));
     for younger in [
@@ -54,10 +67,26 @@ fn transactions_members_and_capped_streams_are_right_after_a_partition() {
     ] {
         atomically(&regions, BJ, younger);
     }
+    one_by_one(
+        [NJ, BJ],
+        "INCR count:@, HSET cart:@ new 1, DEL list:@, RPUSH list:@ x y",
+    );
     regions.mend();
     regions.wait_equal();
 
     assert_eq!(read(&regions, "LRANGE top 0 -1"), "x y");
+    for name in [1, 2] {
+        let reads = [
+            format!("MGET count:{name}"),
+            format!("HKEYS cart:{name}"),
+            format!("LRANGE list:{name} 0 -1"),
+        ];
+        assert_eq!(
+            reads.map(|command| read(&regions, &command)),
+            ["1", "new", "x y"],
+            "{name}"
+        );
+    }
     assert_eq!(["tries", "hits", "sum"].map(|key| regions.get(NJ, key)), ["", "2", "1"]);
     assert_eq!(read(&regions, "ZRANGE online 0 -1 WITHSCORES"), "nj 1000 both 2000");
     assert_eq!(read(&regions, "HMGET room title nj bj"), "1 1 1");

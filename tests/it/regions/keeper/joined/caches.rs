@@ -46,6 +46,29 @@ fn churn(regions: &Regions, side: usize, prefix: &str, mut is_done: impl FnMut()
     written
 }
 
+#[test]
+fn a_policy_that_evicts_at_random_gets_nothing_sent_back() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    // Beside these, every new entry looks as if it were in use.
+    for number in 0..300 {
+        regions.call(BJ, &["SET", &format!("old:{number}"), "nobody reads it", "EX", "3600"]);
+    }
+    regions.wait_equal();
+    let number = |name| regions.primary(NJ).info(name).parse::<u64>().unwrap();
+    let limit = (number("used_memory") + 2_000_000).to_string();
+    regions.call(NJ, &["CONFIG", "SET", "maxmemory", &limit]);
+    for side in [BJ, NJ] {
+        regions.call(side, &["CONFIG", "SET", "maxmemory-policy", "allkeys-random"]);
+    }
+    regions.call(NJ, &["CONFIG", "RESETSTAT"]);
+    churn(&regions, NJ, "cold:", || number("evicted_keys") > 600);
+    regions.call(NJ, &["CONFIG", "SET", "maxmemory", "0"]);
+    regions.wait_running();
+    let calls = regions.call(NJ, &["INFO", "commandstats"]);
+    assert_eq!(calls.info("cmdstat_restore"), None);
+}
+
 /// nj has room for about 1,000 entries, and bj for all.
 pub(super) fn evict(lab: &Lab, server: &Path) {
     let mut regions = Regions::joined(lab, server, 1);

@@ -129,6 +129,14 @@ impl Regions {
         self.call(side, &["EVAL", script, "0", prefix, &keys.to_string()]);
     }
 
+    /// Whether a side's keeper has this text on its disk.
+    pub(super) fn has_stored(&self, side: usize, text: &str) -> bool {
+        let folder = self.keepers[side].folder.join(format!("data/{}-s1", POOLS[side]));
+        let segments = std::fs::read_dir(folder).into_iter().flatten();
+        let mut saved = segments.filter_map(|segment| std::fs::read(segment.ok()?.path()).ok());
+        saved.any(|bytes| String::from_utf8_lossy(&bytes).contains(text))
+    }
+
     pub(super) fn wait_for_failover(&mut self, side: usize) {
         self.instances[side].swap(0, 1);
         wait_until("the replica is the primary", FAILOVER, || {
@@ -138,13 +146,14 @@ impl Regions {
 
     /// A relay that hears no node stops, and keepers go on with their own regions: as when the link is cut.
     pub(super) fn cut(&mut self) {
+        let log = |keeper: &Keeper| std::fs::read_to_string(keeper.folder.join("log")).unwrap();
+        let stops = || {
+            let logs = self.keepers.each_ref().map(log).concat();
+            logs.matches("the keeper hears no node").count()
+        };
+        let before = stops();
         self.node.freeze();
-        wait_until("the relay has stopped", FAILOVER, || {
-            let log = |keeper: &Keeper| std::fs::read_to_string(keeper.folder.join("log")).unwrap();
-            self.keepers
-                .iter()
-                .any(|keeper| log(keeper).contains("the keeper hears no node"))
-        });
+        wait_until("the relay has stopped", FAILOVER, || stops() > before);
     }
 
     pub(super) fn mend(&mut self) {

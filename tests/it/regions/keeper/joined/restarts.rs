@@ -63,6 +63,65 @@ fn neither_region_is_overwritten_unasked_when_the_writes_of_both_cannot_be_forwa
     wait_until("it is listed again", FAILOVER, || listed(&regions));
 }
 
+/// Partitions the regions. One takes `writes`, loses power, and returns with a snapshot from before.
+fn cut_power(regions: &mut Regions, side: usize, writes: impl Fn(&Regions)) {
+    regions.call(side, &["SAVE"]);
+    regions.cut();
+    writes(regions);
+    let last = format!("the last write of side {side}");
+    regions.call(side, &["SET", "last", &last]);
+    wait_until("the keeper has saved them", SOON, || regions.has_stored(side, &last));
+    regions.keepers[side].kill();
+    regions.instances[side][0].kill();
+    regions.instances[side][0].restart();
+    regions.keepers[side].restart();
+    regions.mend();
+}
+
+#[test]
+fn writes_that_only_a_keeper_has_after_a_power_cut_reach_both_regions() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    for (side, carts, sum) in [(NJ, "nj:", "2"), (BJ, "bj:", "4")] {
+        regions.call(side, &["INCRBY", "sum", "0"]);
+        regions.wait_equal();
+        // The snapshot has this write, but not the keeper's note with its time.
+        regions.call(side, &["SET", "login", "open"]);
+        cut_power(&mut regions, side, |regions| {
+            regions.fill(side, carts, 200);
+            regions.call(side, &["DEL", "login"]);
+            regions.call(BJ, &["INCR", "sum"]);
+            regions.call(NJ, &["INCR", "sum"]);
+        });
+        wait_until("the last write is delivered", FAILOVER, || {
+            !regions.get(1 - side, &format!("{carts}200")).is_empty()
+        });
+        regions.wait_equal();
+        assert_eq!(regions.call(side, &["KEYS", &format!("{carts}*")]).items().len(), 200);
+        assert_eq!(["login", "sum"].map(|key| regions.get(side, key)), ["", sum]);
+    }
+    regions.expect(&["lost"], 0, "No lost writes");
+}
+
+#[test]
+#[ignore = "scripts/test --all"]
+fn writes_that_are_too_large_to_deliver_after_a_power_cut_are_counted_and_saved() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    let value = "x".repeat(900_000);
+    cut_power(&mut regions, NJ, |regions| {
+        (0..40).for_each(|number| _ = regions.call(NJ, &["SET", &format!("film:{number}"), &value]));
+    });
+    wait_until("they are listed", FAILOVER, || {
+        regions.run(&["lost"]).1.contains("41 writes")
+    });
+    let file = regions.row()["lost"][0]["file"].as_str().unwrap().to_owned();
+    assert!(std::fs::read_to_string(file).unwrap().contains("film:39"));
+    assert_eq!(regions.wait_equal(), 0);
+}
+
 #[test]
 fn a_keeper_saves_at_sigterm_and_its_relay_resumes_during_a_password_rotation() {
     let Some(lab) = Lab::open() else { return };
@@ -79,10 +138,8 @@ fn a_keeper_saves_at_sigterm_and_its_relay_resumes_during_a_password_rotation() 
     wait_until("it has crossed", FAILOVER, || !regions.get(BJ, "last").is_empty());
     let keeper = &mut regions.keepers[NJ];
     assert!(keeper.process.take().unwrap().terminate(SOON).0.success());
-    let segments = std::fs::read_dir(keeper.folder.join("data/carts-nj-s1")).unwrap();
-    let mut saved = segments.map(|segment| std::fs::read(segment.unwrap().path()).unwrap());
-    assert!(saved.any(|bytes| String::from_utf8_lossy(&bytes).contains("the newest write")));
-    keeper.restart();
+    assert!(regions.has_stored(NJ, "the newest write"));
+    regions.keepers[NJ].restart();
     regions.wait_running();
 }
 
