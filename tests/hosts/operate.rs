@@ -134,7 +134,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         let (name, restarts) = (&proxy.host.name, proxy.restarts());
         println!("{name}: {} restarts for a new ring or port", restarts.for_rings);
         // With several connections to each server, only a restart gets a proxy away from a hung primary in time.
-        if restarts.needless > 0 && proxy.options.server_connections == 1 {
+        if restarts.needless > proxy.excused_restarts && proxy.options.server_connections == 1 {
             lost.push(format!("{name}: {} restarts with the same ring", restarts.needless));
         }
     }

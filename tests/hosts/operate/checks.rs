@@ -104,19 +104,26 @@ impl Judge {
         let mut ledgers = Vec::from_iter(ledgers.map(|ledger| ledger.lock().unwrap()));
         let (mut acknowledged, mut unknown) = (0, 0);
         let mut online = BTreeMap::new();
+        let may_lose = excuses.may_lose_increments || !excuses.stranded.is_empty();
         for ledger in &mut ledgers {
             let done = std::mem::take(&mut **ledger);
-            online.extend(done.online.into_iter().filter(|_| !excuses.may_lose_increments));
+            online.extend(done.online.into_iter().filter(|_| !may_lose));
             (acknowledged, unknown) = (acknowledged + done.acknowledged, unknown + done.unknown);
         }
         let mut found = Err(String::new());
         if excuses.is_flushed {
             self.sum.0 = 0;
         }
-        let least = self.sum.0 + if excuses.may_lose_increments { 0 } else { acknowledged };
+        let least = self.sum.0 + if may_lose { 0 } else { acknowledged };
         ledgers.first()?;
+        // Another step may have taken the keeper's disk, or the primary that had just received them.
+        let stranded = if excuses.may_lose_increments {
+            &[][..]
+        } else {
+            &excuses.stranded
+        };
         within(EQUAL, || {
-            found = joined::equal_sum(&run.fleet, &online);
+            found = joined::check_stranded(&run.fleet, stranded).and_then(|()| joined::equal_sum(&run.fleet, &online));
             found.as_ref().ok().filter(|sum| **sum >= least).map(drop)
         });
         let sum = match found {

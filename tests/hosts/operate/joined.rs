@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use cfgserver_test_support::client::{Client, Value};
 use cfgserver_test_support::contents::{Contents, conflicting_write, contents, differences};
 
+use super::checks::MISSING;
 use super::fleet::Fleet;
 use super::fleet_file::quoted;
 use super::releases::{Programs, Release};
@@ -117,6 +119,40 @@ fn check_applications(keys: &Contents, online: &BTreeMap<String, bool>) -> Resul
             if *is_online { "come" } else { "left" }
         )),
         None => Ok(()),
+    }
+}
+
+/// The contents of the files of saved writes that `cfgserver lost` names.
+fn saved_writes(fleet: &Fleet) -> String {
+    let listed = fleet.command(&["lost"]).output;
+    let words = listed.split(|letter: char| letter.is_whitespace() || letter == ';');
+    let files = words.filter(|word| word.ends_with(".outdated"));
+    String::from_utf8_lossy(&files.flat_map(fs::read).flatten().collect::<Vec<u8>>()).into_owned()
+}
+
+/// Checks that each key, given with its server, is in both regions or among the saved writes.
+pub(crate) fn check_stranded(fleet: &Fleet, keys: &[(usize, String)]) -> Result<(), String> {
+    let has = |pool, (server, key): &(usize, String)| {
+        let primary = fleet.published(&group(pool, *server));
+        let mut members = fleet.joined.members(pool, *server).iter();
+        let primary = members.find(|member| Some(member.address) == primary);
+        primary.and_then(|primary| primary.call(&["EXISTS", key])) == Some(Value::Integer(1))
+    };
+    let mut missing = Vec::from_iter(keys.iter().filter(|key| !has(0, key) || !has(1, key)));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let (undelivered, saved) = (missing.len(), saved_writes(fleet));
+    missing.retain(|(_, key)| !saved.contains(&format!("{key}\r\n")));
+    match missing.first() {
+        Some((_, key)) => Err(format!(
+            "{} writes that a keeper had on its disk are {MISSING}, and cfgserver lost does not have them: {key}",
+            missing.len()
+        )),
+        None => {
+            println!("    {NAME}: {undelivered} writes that only a keeper had are saved, not delivered");
+            Ok(())
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use cfgserver_test_support::Service;
 use cfgserver_test_support::chance::Chance;
 use cfgserver_test_support::checkers::writes::Outcome;
 use cfgserver_test_support::client::{Client, Value};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::fleet::Fleet;
 use super::joined;
@@ -46,6 +47,8 @@ pub(crate) struct Proxy {
     folder: PathBuf,
     pub(crate) agent: Service,
     pub(crate) options: PoolOptions,
+    /// How many restarts with the same ring the steps have made necessary.
+    pub(crate) excused_restarts: usize,
 }
 
 /// The options of a proxy's pools that the seed decides.
@@ -100,9 +103,10 @@ impl Proxy {
             folder,
             agent: Service::default(),
             options: PoolOptions::draw(number, seed),
+            excused_restarts: 0,
         };
         println!("{}: {:?}", proxy.host.name, proxy.options);
-        fs::write(proxy.folder.join("nutcracker.yml"), proxy.pools(fleet)).unwrap();
+        fs::write(proxy.file(), proxy.pools(fleet)).unwrap();
         let nodes: Vec<String> = fleet
             .nodes
             .iter()
@@ -174,6 +178,26 @@ impl Proxy {
 
     pub(crate) fn restarts(&self) -> Restarts {
         Restarts::read(&self.folder)
+    }
+
+    /// The file of each start of the proxy.
+    pub(crate) fn starts(&self) -> Vec<String> {
+        Vec::from_iter(proxy_starts::read(&self.folder).into_iter().map(|(_, file)| file))
+    }
+
+    pub(crate) fn file(&self) -> PathBuf {
+        self.folder.join("nutcracker.yml")
+    }
+
+    /// Kills nutcracker, which the agent starts again with the file that it finds. Returns whether it was running.
+    pub(crate) fn kill_process(&mut self) -> bool {
+        let process = || {
+            let identity = fs::read(self.folder.join("agent/child.json")).ok()?;
+            let identity: serde_json::Value = serde_json::from_slice(&identity).ok()?;
+            Pid::from_raw(identity["pid"].as_i64()?.try_into().ok()?)
+        };
+        let process = process().filter(|_| self.agent.is_running());
+        process.is_some_and(|process| kill_process(process, Signal::KILL).is_ok())
     }
 
     pub(crate) fn start_agent(&mut self) {

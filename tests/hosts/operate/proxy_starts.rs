@@ -21,12 +21,8 @@ pub(crate) struct Restarts {
 
 impl Restarts {
     pub(crate) fn read(folder: &Path) -> Self {
-        let log = fs::read_to_string(folder.join("starts.log")).unwrap();
-        let starts: Vec<(&str, Vec<&str>)> = log
-            .split("start by ")
-            .filter_map(|start| start.split_once('\n'))
-            .map(|(agent, file)| (agent, ring(file)))
-            .collect();
+        let starts = read(folder);
+        let starts = Vec::from_iter(starts.iter().map(|(agent, file)| (agent, ring(file))));
         let restarts = starts.windows(2).filter(|pair| pair[0].0 == pair[1].0);
         let (needless, for_rings): (Vec<_>, Vec<_>) = restarts.partition(|pair| pair[0].1 == pair[1].1);
         Self {
@@ -34,6 +30,15 @@ impl Restarts {
             needless: needless.len(),
         }
     }
+}
+
+/// The agent's process id and the file of each start.
+pub(crate) fn read(folder: &Path) -> Vec<(String, String)> {
+    let log = fs::read_to_string(folder.join("starts.log")).unwrap();
+    let starts = log.split("start by ").filter_map(|start| start.split_once('\n'));
+    starts
+        .map(|(agent, file)| (agent.to_owned(), file.to_owned()))
+        .collect()
 }
 
 /// `PORT:WEIGHT NAME` of each server in a file.

@@ -65,6 +65,8 @@ pub(crate) struct Excuses {
     pub(crate) by_hand: BTreeMap<usize, usize>,
     /// In joined pools, a primary or the disk of a keeper was lost, with writes that had not crossed. Nothing else may change a sum.
     pub(crate) may_lose_increments: bool,
+    /// Keys of joined pools, each with its server, that only a keeper's disk had after a power cut. Later writes may be lost.
+    pub(crate) stranded: Vec<(usize, String)>,
     /// An operator has emptied both joined pools.
     pub(crate) is_flushed: bool,
     /// When the first region was lost that the other one was to take over from.

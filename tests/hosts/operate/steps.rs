@@ -10,6 +10,7 @@ mod keepers;
 mod mishaps;
 mod nodes;
 mod outages;
+mod proxy_files;
 mod refusals;
 mod regions;
 mod restarts;
@@ -61,6 +62,7 @@ pub(crate) const OF_JOINED_POOLS: &[Step] = &[
     planned("joined-cache", 1, joined::fill_caches),
     accident("joined-kill", 1, joined::kill_primary),
     accident("joined-flush", 1, joined::flush),
+    accident("joined-power-cut", 1, joined::power_cut),
 ];
 
 const OF_EVERY_FLEET: &[Step] = &[
@@ -76,6 +78,7 @@ const OF_EVERY_FLEET: &[Step] = &[
     planned("drain", 3, hosts::drain),
     planned("upgrade", 3, hosts::upgrade),
     planned("restart-agent", 1, hosts::restart_agent),
+    planned("foreign-proxy-file", 1, proxy_files::put_back),
     planned("promote-shard", 1, shards::promote),
     planned("replace-by-spare", 1, shards::replace),
     planned("reshard", 1, shards::reshard),

@@ -1,9 +1,12 @@
-//! Joined pools: another region decides, a primary dies, a region is emptied.
+//! Joined pools: another region decides, a primary dies, a region is emptied or loses power.
 
+use std::fs;
 use std::time::Duration;
 
 use cfgserver_test_support::client::{Client, Value};
 
+use crate::moment::{last, ms, within};
+use crate::operate::design::region_of;
 use crate::operate::joined::{NAME, POOLS, SERVERS, group};
 use crate::operate::run::Run;
 use crate::regions::Region;
@@ -113,4 +116,75 @@ pub(super) fn flush(run: &mut Run) {
         server.call(&["FLUSHALL"]);
     }
     run.meanwhile();
+}
+
+/// Writes new keys to each primary of a pool. Returns those that the pool's keeper then has on its disk, each with its server.
+fn write_stranded(run: &Run, pool: usize) -> Vec<(usize, String)> {
+    const KEYS: usize = 20;
+    const STORED: Duration = Duration::from_secs(10);
+    let stored = |server: usize| {
+        let name = group(pool, server);
+        let prefix = format!("cart:{}:{server}", ms());
+        let keys = Vec::from_iter((0..KEYS).map(|number| format!("{prefix}:{number}")));
+        let mut client = Client::reach(run.fleet.published(&name)?, STORED).ok()?;
+        for key in &keys {
+            client.try_call(&["SET", key, "1"]).ok().filter(Value::is_ok)?;
+        }
+        let folder = run.fleet.keepers[pool].disk.data().join(name);
+        within(STORED, || {
+            let segments = fs::read_dir(&folder).ok()?.flatten();
+            let mut contents = segments.flat_map(|segment| fs::read(segment.path()));
+            let has_last = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(&keys[KEYS - 1]);
+            contents.any(has_last).then_some(())
+        })?;
+        Some(keys.into_iter().map(move |key| (server, key)))
+    };
+    (0..SERVERS.len()).filter_map(stored).flatten().collect()
+}
+
+/// A region is cut off and takes writes. Then its nodes, its keeper and its instances of the joined pools lose power, and the instances
+/// return with snapshots from before the partition. The other groups keep running, so that none of their losses needs an excuse.
+pub(super) fn power_cut(run: &mut Run) {
+    let pool = run.chance.index(POOLS.len());
+    let region = [Region::East, Region::West][pool];
+    let is_there = |ip| region_of(ip) == Some(region);
+    for server in run.fleet.joined.servers.iter().filter(|server| is_there(server.ip())) {
+        server.call(&["SAVE"]);
+    }
+    run.say(format!("the {} is cut off", region.name()));
+    let side = run.fleet.hosts_in(region);
+    run.cut(&side);
+    last(run.chance.within(0, 5_000));
+    let stranded = write_stranded(run, pool);
+    if stranded.is_empty() && run.is_alone() {
+        run.violate(format!("the keeper in the {} stores no writes", region.name()));
+    }
+    run.say(format!(
+        "it loses power, with {} new keys on its keeper's disk",
+        stranded.len()
+    ));
+    run.books.may_lose_increments |= stranded.is_empty();
+    run.books.stranded.extend(stranded);
+
+    // A node that another step has stopped stays stopped.
+    let mut nodes = Vec::new();
+    for (place, node) in run.fleet.nodes.iter_mut().enumerate() {
+        if is_there(node.host.ip) && node.process.is_running() {
+            node.process.kill();
+            nodes.push(place);
+        }
+    }
+    run.fleet.keepers[pool].process.kill();
+    let servers = run.fleet.joined.servers.iter_mut();
+    servers
+        .filter(|server| is_there(server.ip()))
+        .for_each(|server| server.process.kill());
+    last(run.chance.within(0, 3_000));
+    nodes.into_iter().for_each(|node| run.fleet.start_node(node));
+    run.fleet.keepers[pool].start();
+    run.fleet.launch_joined();
+    run.say(format!("the {} has power again", region.name()));
+    let lasts_ms = run.chance.within(0, 5_000);
+    run.pass(lasts_ms);
+    run.fleet.mend(&side);
 }
