@@ -13,7 +13,6 @@ use cfgserver_model::pools::MARK_PREFIX;
 use cfgserver_model::writes::{CommandEffect, WriteCommand};
 
 use super::batch::ExpiryLookup;
-use super::mark::RelayMark;
 use super::signal::{RelaySignal, StreamNote};
 
 /// Maximum delay between a write and the note that timestamps it.
@@ -115,8 +114,7 @@ pub struct StreamAnnotator {
     previous: u64,
     /// The last value of the mark, and what has become of it.
     mark: Option<(Bytes, MarkState)>,
-    /// A relay looks up the follower's expiry times itself, and needs none for its own batches.
-    is_follower: bool,
+    /// A relay needs no expiry times for its own batches.
     is_in_batch: bool,
     is_in_transaction: bool,
 }
@@ -169,7 +167,6 @@ impl StreamAnnotator {
                 *state = MarkState::Deleted(end);
             }
         } else if let Some(text) = words.get(2).filter(|_| is_mark) {
-            self.is_follower = RelayMark::parse(text).is_some_and(|mark| !mark.is_decider);
             (self.mark, self.is_in_batch) = (
                 Some((Bytes::copy_from_slice(text), MarkState::Present)),
                 self.is_in_transaction,
@@ -182,7 +179,7 @@ impl StreamAnnotator {
                     cleanup: None,
                 });
             }
-        } else if !self.is_follower && !self.is_in_batch && is_partial(words) {
+        } else if !self.is_in_batch && is_partial(words) {
             self.partial_writes.push((end, key.clone()));
         }
     }

@@ -114,18 +114,21 @@ fn choose_decider(last: usize, wished: usize, rests: [ResumePoint; 2], marks: [&
 
 /// Returns where the history continues that `side` has left, if `other`, with this mark, was still reading it.
 fn stranded_range(side: &ObservedSide, other: &ObservedSide, mark: &RelayMark) -> Option<StrandedRange> {
-    let kept = match shared_until(&side.ids, &mark.id, u64::MAX) {
-        Some(u64::MAX) => return None,
-        Some(fork) => fork,
-        None if side.mark.is_none() => 0,
+    let (id, kept, is_known) = match (shared_until(&side.ids, &mark.id, u64::MAX), &side.ids.former) {
+        (Some(u64::MAX), _) => return None,
+        (Some(fork), _) => (&mark.id, fork, true),
+        (None, _) if side.mark.is_none() => (&mark.id, 0, true),
+        // It has left two histories since. Offsets continue, so a later fork is in one that the other side has never read.
+        (None, Some((former, next))) if *next > mark.applied + 1 => (former, next - 1, true),
+        (None, Some(_)) => (&mark.id, 0, false),
         // It has restarted from an append-only file, which does not show where it ends.
-        None => return None,
+        (None, None) => return None,
     };
     let is_intact = |own: &RelayMark| shared_until(&other.ids, &own.id, u64::MAX) == Some(u64::MAX);
     Some(StrandedRange {
-        id: mark.id.clone(),
+        id: id.clone(),
         after: mark.applied.max(kept),
-        may_deliver: side.mark.as_ref().is_none_or(is_intact),
+        may_deliver: is_known && side.mark.as_ref().is_none_or(is_intact),
     })
 }
 

@@ -21,7 +21,7 @@ pub struct StrandedRange {
     pub id: String,
     /// The offset after which it begins.
     pub after: u64,
-    /// False if the other side has lost data too, and with it the proof that an earlier relay has not delivered them.
+    /// False if a side may have them after all, as when the other side has lost data too, and with it the last relay's mark.
     pub may_deliver: bool,
 }
 
@@ -29,6 +29,8 @@ pub struct StrandedRange {
 struct KeyHistory {
     /// The writes that matter only for this key's present value, as indices.
     writes: Vec<usize>,
+    /// The write that made the key's former value expire.
+    ended_by: Option<usize>,
     expiry: Option<KeyExpiry>,
 }
 
@@ -92,7 +94,7 @@ impl StrandedWrites {
                     continue;
                 }
                 StreamItem::Expiry(key) => {
-                    self.forget(&key);
+                    self.expire(&key);
                     continue;
                 }
                 _ if is_batch => continue,
@@ -136,14 +138,44 @@ impl StrandedWrites {
     }
 
     fn forget(&mut self, key: &[u8]) {
-        for at in self.keys.remove(key).into_iter().flat_map(|history| history.writes) {
-            if let Some((write, _)) = self.writes[at].take() {
-                (self.count, self.bytes) = (self.count - 1, self.bytes - write.bytes());
-            }
+        let history = self.keys.remove(key).unwrap_or_default();
+        history
+            .writes
+            .into_iter()
+            .chain(history.ended_by)
+            .for_each(|at| self.remove(at));
+    }
+
+    /// Keeps only the write that has given an expired key its time, because the other side may have the key without that.
+    fn expire(&mut self, key: &[u8]) {
+        let Some(history) = self.keys.get_mut(key) else { return };
+        let sets_time = |at: &usize| {
+            self.writes[*at]
+                .as_ref()
+                .is_some_and(|(write, _)| write.expiry_ms().is_some())
+        };
+        let last = history
+            .writes
+            .iter()
+            .rposition(sets_time)
+            .map(|place| history.writes.remove(place));
+        let ended_by = last.or_else(|| history.ended_by.take());
+        self.forget(key);
+        let history = KeyHistory {
+            ended_by,
+            ..KeyHistory::default()
+        };
+        self.keys.insert(InlineName::from_slice(key), history);
+    }
+
+    fn remove(&mut self, at: usize) {
+        if let Some((write, _)) = self.writes[at].take() {
+            (self.count, self.bytes) = (self.count - 1, self.bytes - write.bytes());
         }
     }
 
-    /// Returns each write with its time, and with the expiry time that its key gets if the write creates it.
+    /// Returns each write with its time, and with the expiry time that its key gets if the write creates it. Without one it creates no
+    /// key, which might never expire.
     pub(crate) fn finish(self) -> impl Iterator<Item = (WriteCommand, u64, Option<KeyExpiry>)> {
         let Self {
             times, writes, keys, ..
@@ -152,12 +184,10 @@ impl StrandedWrites {
             let (write, end) = write?;
             let history = keys.get(&write.touches[0].key[..]);
             let last = history
-                .filter(|history| history.writes.first() <= Some(&at))
+                .filter(|history| history.writes.first().is_some_and(|first| *first <= at))
                 .and_then(|history| history.expiry);
-            // A counter that may have a window is only added to: creating it could block a client for ever.
-            let expiry = last.or((!write.touches[0].counts()).then_some(KeyExpiry::NEVER));
             let at_ms = times.latest_ms(end).unwrap_or_else(|| times.earliest_ms(end));
-            Some((with_expiry(write, last)?, at_ms, expiry))
+            Some((with_expiry(write, last)?, at_ms, last))
         })
     }
 }
@@ -181,11 +211,28 @@ fn with_expiry(write: WriteCommand, last: Option<KeyExpiry>) -> Option<WriteComm
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::signal::StreamNote;
+
+    #[test]
+    fn of_an_expired_key_only_the_last_time_is_delivered() {
+        let stream = "PEXPIREAT a 5, DEL a, (expired), INCR a, PEXPIREAT a 7, DEL a, (expired), INCR a";
+        assert_eq!(delivered(stream), ["PEXPIREAT a 7 @?", "INCR a @?"]);
+    }
 
     fn delivered(stream: &str) -> Vec<String> {
         let mut stranded = StrandedWrites::default();
         for (command, end) in stream.split(", ").zip(1..) {
-            stranded.push(command.split(' ').map(|word| word.to_owned().into()).collect(), end);
+            let note = StreamNote {
+                from: end - 2.min(end),
+                to: end - 1,
+                expiries: vec![end - 1],
+                ..StreamNote::default()
+            };
+            let words = match command {
+                "(expired)" => RelaySignal::Note(note).command(),
+                _ => command.split(' ').map(|word| word.to_owned().into()).collect(),
+            };
+            stranded.push(words, end);
         }
         stranded.take_commands(true);
         let shown = |(write, _, expiry): (WriteCommand, u64, Option<KeyExpiry>)| {
@@ -206,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_get_their_last_expiry_time_and_no_counter_is_created_without_one() {
+    fn keys_get_their_last_expiry_time_and_none_is_created_without_one() {
         assert_eq!(
             delivered("SET a 1 PXAT 5, PEXPIREAT a 7, PEXPIREAT a 9"),
             ["SET a 1 PXAT 9 @9", "PEXPIREAT a 9 @9"]

@@ -153,6 +153,24 @@ pub(super) fn read(
     Ok(None)
 }
 
+/// Returns the id and the first offset of each history of a group that was archived after the history `id`, oldest first. Blocks.
+pub(super) fn later_histories(
+    dir: &Path,
+    group: &GroupName,
+    id: &str,
+    now: Timestamp,
+) -> io::Result<Vec<(String, u64)>> {
+    let mut later: Option<Vec<(String, u64)>> = None;
+    for archive in list(dir)?.iter().filter(|archive| archive.folder == folder_of(group)) {
+        match (SegmentLog::open(&archive.path, now)?.1, &mut later) {
+            (Some(extent), later) if extent.ids.id == id => *later = Some(Vec::new()),
+            (Some(extent), Some(later)) => later.push((extent.ids.id, extent.first)),
+            _ => {}
+        }
+    }
+    Ok(later.unwrap_or_default())
+}
+
 impl ArchivedHistory {
     pub(super) fn bytes(&self) -> u64 {
         let files = fs::read_dir(&self.path).into_iter().flatten();

@@ -24,6 +24,7 @@ use super::{Keeper, copy, left_behind, source};
 /// requests.
 pub(super) const RELAY_OPTION: &str = "relay-of";
 /// `ARCHIVED GROUP ID OFFSET` returns bytes of a history that a joined group has left, or nil if the keeper has none there.
+/// Without `OFFSET`, it lists the histories that the group has had and left since, as `ID FIRST-OFFSET`.
 pub(super) const ARCHIVED_COMMAND: &str = "archived";
 /// Maximum time without data from a client before its PSYNC.
 const HANDSHAKE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -123,7 +124,7 @@ async fn session(keeper: &Keeper, mut stream: Stream, peer: SocketAddr) -> std::
             b"psync" if request.len() >= 3 => {
                 return synchronise(keeper, stream, peer, &replica, &request).await;
             }
-            name if name == ARCHIVED_COMMAND.as_bytes() && request.len() == 4 => {
+            name if name == ARCHIVED_COMMAND.as_bytes() && matches!(request.len(), 3 | 4) => {
                 let read = read_archive(keeper, stream.is_encrypted(), &replica, &request).await;
                 read.unwrap_or_else(|why| Reply::error(format!("NOMASTERLINK {why}")))
             }
@@ -314,14 +315,23 @@ async fn read_archive(
     relay: &ReplicaHandshake,
     request: &[Bytes],
 ) -> Result<Reply, String> {
-    let [group, id, offset] = [1, 2, 3].map(|at| String::from_utf8_lossy(&request[at]).into_owned());
+    let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
+    let (group, id) = (text(&request[1]), text(&request[2]));
     let name = admit_relay(keeper, is_encrypted, relay, &group).await?.name.clone();
-    let offset = offset.parse().map_err(|_| "the offset is not a number")?;
+    let offset = request.get(3).map(|offset| text(offset).parse()).transpose();
+    let offset = offset.map_err(|_| "the offset is not a number")?;
     let (dir, now) = (keeper.config.dir.clone(), keeper.clock.wall());
-    let read = tokio::task::spawn_blocking(move || left_behind::read(&dir, &name, (&id, offset), now)).await;
-    let bytes = read.unwrap_or_else(|error| Err(error.into()));
-    let bytes = bytes.map_err(|error| format!("it cannot read its archives: {error}"))?;
-    Ok(bytes.map_or(Reply::Null, |bytes| Reply::Bulk(bytes.into())))
+    let read = tokio::task::spawn_blocking(move || -> std::io::Result<Reply> {
+        let Some(offset) = offset else {
+            let later = left_behind::later_histories(&dir, &name, &id, now)?;
+            let entries = later.iter().map(|(id, first)| Reply::bulk(format!("{id} {first}")));
+            return Ok(Reply::Array(entries.collect()));
+        };
+        let bytes = left_behind::read(&dir, &name, (&id, offset), now)?;
+        Ok(bytes.map_or(Reply::Null, |bytes| Reply::Bulk(bytes.into())))
+    });
+    let reply = read.await.unwrap_or_else(|error| Err(error.into()));
+    reply.map_err(|error| format!("it cannot read its archives: {error}"))
 }
 
 /// Serves the stream to a relay. Unlike a replica, a relay never gets a full resync and sends no

@@ -92,6 +92,18 @@ impl Relay {
             rest = WriteCommand::of([&write.args[..3], &options].concat());
             self.drop_write(&first.key, end);
         }
+        // A later reset will undo the same writes, so repeating them now would only use up their budget.
+        let is_superseded = |touch: &KeyTouch| {
+            let later = self.flights.touched.get(&touch.key, end);
+            later.is_some_and(|writes| writes.last_reset_of(touch) > end && writes.linked < end)
+                && self.fate(touch, context) == Fate::AppliedUnderNewer
+        };
+        let Some(whole) = rest else { return };
+        let (superseded, rest) = (whole.filter(is_superseded), whole.filter(|touch| !is_superseded(touch)));
+        superseded
+            .iter()
+            .flat_map(WriteCommand::keys)
+            .for_each(|key| self.drop_write(key, end));
         let Some(rest) = rest else { return };
         let is_under = |touch: &&KeyTouch| self.fate(touch, context) == Fate::AppliedUnderNewer;
         let undone = |touch| {

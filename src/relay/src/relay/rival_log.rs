@@ -23,6 +23,8 @@ type Place = (u64, u64);
 struct KeyLog {
     /// Each write has one access.
     writes: BTreeMap<Place, WriteCommand>,
+    /// The writes to each member, oldest first.
+    members: BTreeMap<Bytes, Vec<Place>>,
     /// Offset of the last write that is not in the log.
     gap: u64,
     /// The last change of the expiry time. Earlier ones are dropped: their time may have passed, which would delete the key.
@@ -47,10 +49,12 @@ fn size(write: &WriteCommand) -> usize {
     ENTRY_BYTES + write.bytes()
 }
 
-/// Whether `reset` discards what `other` has written.
-fn undoes(reset: &KeyTouch, other: &KeyTouch) -> bool {
-    let is_string = matches!(reset.part, KeyPart::Member(MemberType::String, _));
-    reset.part == KeyPart::Whole || reset.part == other.part || is_string && other.part == KeyPart::Whole
+/// Returns the member of a collection that an access names.
+fn member_of(touch: &KeyTouch) -> Option<&Bytes> {
+    match &touch.part {
+        KeyPart::Member(kind, name) if *kind != MemberType::String => Some(name),
+        _ => None,
+    }
 }
 
 impl RivalLog {
@@ -79,6 +83,9 @@ impl RivalLog {
             {
                 self.bytes -= log.writes.remove(&former).as_ref().map_or(0, size);
             }
+            if let Some(name) = member_of(&part.touches[0]) {
+                log.members.entry(name.clone()).or_default().push(place);
+            }
             self.bytes += size(&part);
             log.writes.insert(place, part);
         }
@@ -99,14 +106,29 @@ impl RivalLog {
 
     /// Returns the newer writes that `reset` undoes.
     pub(super) fn undone_by(&self, reset: &KeyTouch, is_newer: impl Fn(u64) -> bool) -> Vec<Place> {
-        let writes = self
-            .keys
-            .get(&reset.key[..])
-            .into_iter()
-            .flat_map(|log| log.writes.iter().rev());
-        let newer = writes.take_while(|((end, _), _)| is_newer(*end));
-        let undone = newer.filter(|(_, write)| undoes(reset, &write.touches[0]));
-        undone.map(|(place, _)| *place).collect()
+        let Some(log) = self.keys.get(&reset.key[..]) else {
+            return Vec::new();
+        };
+        let is_newer = |(end, _): &Place| is_newer(*end);
+        match member_of(reset) {
+            Some(name) => log
+                .members
+                .get(name)
+                .into_iter()
+                .flatten()
+                .rev()
+                .copied()
+                .take_while(is_newer)
+                .collect(),
+            None => {
+                let newer = log.writes.iter().rev().take_while(|(place, _)| is_newer(place));
+                let is_undone = |other: &KeyTouch| reset.part == KeyPart::Whole || other.part != KeyPart::Time;
+                newer
+                    .filter(|(_, write)| is_undone(&write.touches[0]))
+                    .map(|(place, _)| *place)
+                    .collect()
+            }
+        }
     }
 
     pub(super) fn mark_undone(&mut self, key: &Bytes, places: Vec<Place>) {
@@ -141,6 +163,10 @@ impl RivalLog {
         } else if weight(self) > (2 * self.swept_bytes).max(SWEEP_AFTER_BYTES) {
             self.keys.retain(|_, log| {
                 log.writes = log.writes.split_off(&(since + 1, 0));
+                log.members.retain(|_, places| {
+                    places.retain(|(end, _)| *end > since);
+                    !places.is_empty()
+                });
                 !log.writes.is_empty() || log.gap > since
             });
             self.bytes = self.keys.values().flat_map(|log| log.writes.values()).map(size).sum();

@@ -1,7 +1,7 @@
 //! Reads the follower's stream: selects the writes to forward to the decider, and detects conflicts
 //! with the decider's in-flight writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -166,7 +166,8 @@ impl Relay {
                 .writes()
                 .for_each(|write| self.sent_before.add(write, flight.end));
         } else {
-            flight.items.retain_mut(|item| self.keep_unbeaten(item));
+            let mut lost_keys = BTreeSet::new();
+            flight.items.retain_mut(|item| self.keep_unbeaten(item, &mut lost_keys));
         }
         for item in &flight.items {
             self.judge(item, was_sent);
@@ -249,9 +250,16 @@ impl Relay {
         }
     }
 
+    /// Returns the offset up to which a side's stream precedes its stranded writes. The last writes there would look newer, because
+    /// the note with their time was stranded too.
+    pub(super) fn before_stranded(&self, side: RelaySide) -> u64 {
+        let former = self.ids[usize::from(side == RelaySide::Follower)].former.as_ref();
+        former.map_or(0, |(_, next)| next.saturating_sub(1))
+    }
+
     /// Drops the parts of a write replayed by the relay for which a client has just made a newer
-    /// write. Returns whether any part remains.
-    fn keep_unbeaten(&mut self, item: &mut OutgoingItem) -> bool {
+    /// write. Returns whether any part remains. `lost_keys` have lost a reset, on which the unit's following writes build.
+    fn keep_unbeaten(&mut self, item: &mut OutgoingItem, lost_keys: &mut BTreeSet<Bytes>) -> bool {
         let (write, at_ms, side) = match item {
             OutgoingItem::Write(write, WriteOrigin::Relay { at_ms: at_ms @ 1.., .. }) => {
                 (write, *at_ms, RelaySide::Decider)
@@ -259,20 +267,33 @@ impl Relay {
             OutgoingItem::Write(write, WriteOrigin::Stranded { side, at_ms, .. }) => (write, *at_ms, *side),
             _ => return true,
         };
+        let older = match side {
+            RelaySide::Follower => self.before_stranded(side).max(self.echoed),
+            RelaySide::Decider => self.echoed,
+        };
         let is_unknown = |key: &[u8]| self.began_at.is_none() && self.flights.may_have_written(key);
         let is_beaten = |touch: &KeyTouch| {
             let writes = self.flights.touched.get(&touch.key, self.echoed);
             let last = writes
                 .map(|writes| writes.last_rival_of(touch))
-                .filter(|last| *last > self.echoed);
+                .filter(|last| *last > older);
             let written_ms = last.map(|last| self.follower_times.latest_ms(last).unwrap_or(self.now_ms));
-            written_ms.is_some_and(|written_ms| written_ms > at_ms + DELAYED_AFTER_MS) || is_unknown(&touch.key)
+            written_ms.is_some_and(|written_ms| written_ms > at_ms + DELAYED_AFTER_MS)
+                || is_unknown(&touch.key)
+                || lost_keys.contains(&touch.key)
         };
         if !write.touches.iter().any(is_beaten) {
             return true;
         }
         let beaten = write.filter(is_beaten).unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_beaten(touch));
+        lost_keys.extend(
+            beaten
+                .touches
+                .iter()
+                .filter(|touch| touch.replaces_key())
+                .map(|touch| touch.key.clone()),
+        );
         beaten.keys().for_each(|key| self.unsettle(key));
         self.orders.push(RelayOrder::Save(side, beaten.args));
         rest.map(|rest| *write = rest).is_some()

@@ -207,7 +207,10 @@ impl Relay {
             let context = WriteContext {
                 origin,
                 end,
-                seen: flight.seen_by(origin),
+                seen: match origin {
+                    WriteOrigin::Stranded { side, .. } if side == RelaySide::Decider => self.before_stranded(side),
+                    _ => flight.seen_by(origin),
+                },
                 held_ms: self.held_since_ms(flight, item),
             };
             match item {

@@ -11,6 +11,7 @@ use cfgserver_state::keepers::{
 use tracing::warn;
 
 use super::RelayStopReason;
+use super::outdated::are_listed_together;
 
 /// A relay that has been down for this long is reported as failing. Longer than a failover takes.
 const FAULT_MS: DurationMs = 8_000;
@@ -166,7 +167,8 @@ impl PairStats {
     }
 
     pub(super) fn record_outdated(&mut self, mut new: SupersededWrites) {
-        if let Some(place) = self.counted.lost.iter().position(|known| known.group == new.group) {
+        let is_same = |known: &SupersededWrites| are_listed_together(known, &new);
+        if let Some(place) = self.counted.lost.iter().position(is_same) {
             let mut known = self.counted.lost.swap_remove(place);
             if known.at > new.at {
                 std::mem::swap(&mut known, &mut new);

@@ -11,7 +11,7 @@ use cfgserver_relay::{
     APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillMode, LOOKUP_SCRIPT, MEMBERS_SCRIPT,
     ObservedSide, RelayMark, RelaySide, StartPlan,
 };
-use cfgserver_state::keepers::{PairSide, RelayPair, ReplicationIds};
+use cfgserver_state::keepers::{PairSide, RelayPair, ReplicationIds, SupersededWrites};
 use tracing::{info, warn};
 
 use super::super::Keeper;
@@ -37,6 +37,9 @@ pub(super) struct HistoryGaps {
     /// For each side, the replication ID that cannot be read from the required offset.
     streams: [Option<(String, Instant)>; 2],
     mark: Option<Instant>,
+    archives: Option<Instant>,
+    /// The files of stranded writes from starts that have failed, perhaps after a first mark that hides where they were.
+    stranded: Vec<SupersededWrites>,
 }
 
 /// The scripts that a running relay calls, in the order of their digests.
@@ -73,6 +76,8 @@ pub(super) struct StartedRelay {
     pub(super) has_only_new_keys: bool,
     /// The stranded writes of each side.
     pub(super) stranded: [Option<Stranded>; 2],
+    /// Stranded writes that an earlier start has saved, and that no relay will deliver.
+    pub(super) abandoned: Vec<SupersededWrites>,
 }
 
 /// The state of a side as observed when claiming it.
@@ -153,9 +158,19 @@ pub(super) async fn start_relay(
     let mut stranded = [None, None];
     for (side, range) in start.stranded.iter().enumerate() {
         if let Some(range) = range {
-            stranded[side] = stranded::read(keeper, &pair.sides[side], range).await?;
+            let now = keeper.clock.now();
+            let may_fail = now.since(*gaps.archives.get_or_insert(now)) >= GONE_MS;
+            stranded[side] = stranded::read(keeper, &pair.sides[side], range, may_fail).await?;
+            let later = stranded::save_later_histories(keeper, &pair.sides[side], range, &start.ids[side]).await;
+            gaps.stranded
+                .retain(|saved| later.iter().all(|new| new.file != saved.file));
+            gaps.stranded.extend(later);
         }
     }
+    let files = Vec::from_iter(stranded.iter().flatten().map(|one: &Stranded| one.saved.clone()));
+    let is_current = |saved: &SupersededWrites| files.iter().any(|file| file.file == saved.file);
+    gaps.stranded.retain(|saved| !is_current(saved));
+    gaps.stranded.extend(files.iter().cloned());
     let mut times = [(0, Instant::default()); 2];
     for side in [decider, follower] {
         let (primary, mark) = (&mut primaries[side], &start.marks[side]);
@@ -205,6 +220,10 @@ pub(super) async fn start_relay(
         release: seen[side].info.release.clone(),
     };
     let [one, other] = primaries;
+    let abandoned = std::mem::take(gaps)
+        .stranded
+        .into_iter()
+        .filter(|saved| !is_current(saved));
     let sides = [
         claimed(0, one, feed, scripts),
         claimed(1, other, other_feed, other_scripts),
@@ -215,6 +234,7 @@ pub(super) async fn start_relay(
         unsettled_keys: names,
         has_only_new_keys,
         stranded,
+        abandoned: abandoned.collect(),
     })
 }
 
@@ -335,7 +355,7 @@ async fn open_streams(
         };
         let feeds = match tokio::join!(open(0), open(1)) {
             (Ok(one), Ok(other)) => {
-                *gaps = HistoryGaps::default();
+                (gaps.streams, gaps.mark) = Default::default();
                 return Ok((start, [one, other]));
             }
             (Err(OpenStreamError::Fault(why)), _) | (_, Err(OpenStreamError::Fault(why))) => {

@@ -12,6 +12,7 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_io::lock;
 use cfgserver_model::resp::encode_request;
 use cfgserver_model::{DAY_MS, GroupName, Timestamp};
+use cfgserver_relay::StrandedRange;
 use cfgserver_state::keepers::SupersededWrites;
 
 use super::super::log::modified_at;
@@ -20,6 +21,8 @@ use super::account::PairStats;
 use super::streams::CommandSplitter;
 
 const ENDING: &str = "outdated";
+/// Ends the name of a file that holds the stranded writes of one history.
+const STRANDED: &str = "-stranded";
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const KEPT_DAYS: u64 = 30;
 
@@ -45,8 +48,22 @@ pub(super) async fn save(keeper: &Keeper, group: &GroupName, commands: Vec<Vec<B
 }
 
 /// Returns the path of a group's file. `name` begins with the date, by which files expire.
-pub(super) fn path_of(keeper: &Keeper, group: &GroupName, name: &str) -> PathBuf {
+fn path_of(keeper: &Keeper, group: &GroupName, name: &str) -> PathBuf {
     keeper.config.dir.join(format!("{}.{name}.{ENDING}", folder_of(group)))
+}
+
+/// Returns the path of the file for a group's stranded writes after this offset.
+pub(super) fn stranded_path(keeper: &Keeper, group: &GroupName, range: &StrandedRange, now: Timestamp) -> PathBuf {
+    let history = String::from_iter(range.id.chars().filter(char::is_ascii_hexdigit).take(8));
+    let name = format!("{}-{history}-{}{STRANDED}", now.date_and_time().0, range.after);
+    path_of(keeper, group, &name)
+}
+
+/// Whether two reports are listed as one, with the newer file. An operator can derive the names of the other daily files from it, but not
+/// that of a file of stranded writes.
+pub(super) fn are_listed_together(one: &SupersededWrites, other: &SupersededWrites) -> bool {
+    let is_daily = |saved: &SupersededWrites| !saved.file.ends_with(&format!("{STRANDED}.{ENDING}"));
+    one.group == other.group && (one.file == other.file || is_daily(one) && is_daily(other))
 }
 
 /// Returns why the bytes could not be appended, or an empty text.
@@ -144,5 +161,33 @@ fn count_commands(file: &SavedFile) -> io::Result<u64> {
         commands
             .push(&buffer[..length], |_| count += 1)
             .map_err(io::Error::other)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::Instant;
+
+    use super::*;
+
+    #[test]
+    fn later_conflicts_do_not_hide_a_file_of_stranded_writes() {
+        let mut stats = PairStats::new(Instant(0));
+        for (name, at) in ["2030-01-01", "2030-01-01-77-stranded", "2030-01-02"]
+            .into_iter()
+            .zip(1..)
+        {
+            stats.record_outdated(SupersededWrites {
+                writes: 1,
+                at: Timestamp(at),
+                file: format!("g.{name}.{ENDING}"),
+                ..SupersededWrites::default()
+            });
+        }
+        let listed = stats.counts(Timestamp(0)).lost.into_iter();
+        assert_eq!(
+            Vec::from_iter(listed.map(|saved| format!("{} in {}", saved.writes, saved.file))),
+            ["1 in g.2030-01-01-77-stranded.outdated", "2 in g.2030-01-02.outdated"]
+        );
     }
 }

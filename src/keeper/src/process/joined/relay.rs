@@ -304,11 +304,15 @@ impl RelaySession<'_> {
             unsettled_keys: names,
             has_only_new_keys,
             mut stranded,
+            abandoned,
         } = begun;
         let (clock, place) = (self.keeper.clock, start.decider);
         sides.swap(0, place);
         let [decider, follower] = sides.map(|claimed| SideConnection::new(claimed, clock.now()));
         let mut relay = Relay::new(start, names, RelayLimits::default(), clock.wall().0);
+        abandoned
+            .into_iter()
+            .for_each(|saved| lock(self.account).record_outdated(saved));
         stranded.swap(0, place);
         for (side, stranded) in [RelaySide::Decider, RelaySide::Follower].into_iter().zip(stranded) {
             let Some(Stranded { writes, saved }) = stranded else {

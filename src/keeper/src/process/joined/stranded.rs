@@ -1,13 +1,15 @@
 //! Reads the writes that only the keepers' archives have. They are put into a file of saved writes before the relay's first marks erase
 //! where they were, and that file is removed once they are delivered.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::resp::{Reply, encode_request, request};
 use cfgserver_redis::{InstanceTarget, Link};
 use cfgserver_relay::{StrandedRange, StrandedWrites};
-use cfgserver_state::keepers::{PairSide, SupersededWrites};
+use cfgserver_state::keepers::{PairSide, ReplicationIds, SupersededWrites};
+use tracing::warn;
 
 use super::super::Keeper;
 use super::super::server::ARCHIVED_COMMAND;
@@ -33,17 +35,15 @@ struct ArchiveReader<'a> {
 }
 
 /// Reads a range from all keepers of a side, since each may have received another amount. Returns `None` if it has no writes.
+/// Fails if a keeper does, unless that `may_fail`.
 pub(super) async fn read(
     keeper: &Keeper,
     side: &PairSide,
     range: &StrandedRange,
+    may_fail: bool,
 ) -> Result<Option<Stranded>, RelayStopReason> {
     let at = keeper.clock.wall();
-    let path = outdated::path_of(
-        keeper,
-        &side.group,
-        &format!("{}-{}", at.date_and_time().0, range.after),
-    );
+    let path = outdated::stranded_path(keeper, &side.group, range, at);
     let mut reader = ArchiveReader {
         keeper,
         side,
@@ -61,18 +61,69 @@ pub(super) async fn read(
     };
     // A relay that failed to start may have written the file already.
     remove(&reader.saved).await;
-    let mut outcome = Err(String::new());
+    let (mut answered, mut faults) = (BTreeSet::new(), BTreeMap::new());
     for (address, target) in keeper_targets(side, &keeper.config.tls) {
         match reader.read_from(&target).await {
-            Ok(()) => outcome = Ok(()),
-            Err(why) => outcome = outcome.map_err(|_| format!("keeper {address}: {why}")),
+            Ok(()) => _ = answered.insert(address),
+            Err(why) => _ = faults.insert(address, format!("keeper {address}: {why}")),
         }
     }
-    outcome.map_err(RelayStopReason::Fault)?;
+    for (_, why) in faults.into_iter().filter(|(address, _)| !answered.contains(address)) {
+        if !may_fail {
+            return Err(RelayStopReason::Fault(why));
+        }
+        warn!(target: "cfgserver::keeper", group = %side.group, why, "going on without the writes that only this keeper may have");
+    }
     reader.save(true).await;
     let ArchiveReader { writes, saved, .. } = reader;
     let writes = (range.may_deliver && writes.can_be_delivered()).then_some(writes);
     Ok((saved.writes > 0).then_some(Stranded { writes, saved }))
+}
+
+/// Saves the writes of the histories that a side has begun and lost after that of `range`, as in a second power cut. They are not
+/// delivered, because nothing shows how much of them the side still has. `ids` are its current ones.
+pub(super) async fn save_later_histories(
+    keeper: &Keeper,
+    side: &PairSide,
+    range: &StrandedRange,
+    ids: &ReplicationIds,
+) -> Vec<SupersededWrites> {
+    let mut firsts = BTreeMap::<String, u64>::new();
+    for (_, target) in keeper_targets(side, &keeper.config.tls) {
+        // Reading `range` has already waited for a keeper that fails.
+        for (id, first) in list_later(&target, side, &range.id).await.unwrap_or_default() {
+            firsts
+                .entry(id)
+                .and_modify(|known| *known = first.min(*known))
+                .or_insert(first);
+        }
+    }
+    firsts.remove(&ids.id);
+    let mut files = Vec::new();
+    for (id, first) in firsts {
+        let fork = ids.former.as_ref().filter(|(former, _)| *former == id);
+        let lost = StrandedRange {
+            after: fork.map_or(first, |(_, next)| *next).saturating_sub(1),
+            id,
+            may_deliver: false,
+        };
+        let read = read(keeper, side, &lost, true).await;
+        files.extend(read.ok().flatten().map(|stranded| stranded.saved));
+    }
+    files
+}
+
+async fn list_later(target: &InstanceTarget, side: &PairSide, id: &str) -> Option<Vec<(String, u64)>> {
+    let mut link = Link::connect_for_data(target, REPLY_TIMEOUT).await.ok()?;
+    let asked = request([ARCHIVED_COMMAND, side.group.as_str(), id]);
+    let Reply::Array(entries) = link.call(&[asked], BULK_REPLY_TIMEOUT).await.ok()?.pop()? else {
+        return None;
+    };
+    let entry = |entry: &Reply| {
+        let (id, first) = entry.as_text()?.split_once(' ')?;
+        Some((id.to_owned(), first.parse().ok()?))
+    };
+    entries.iter().map(entry).collect()
 }
 
 pub(super) async fn remove(saved: &SupersededWrites) {

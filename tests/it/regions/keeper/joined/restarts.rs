@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cfgserver_test_support::{FAILOVER, Lab, SOON, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, SOON, wait_for, wait_until};
 
 use super::regions::{BJ, NJ, Regions};
 
@@ -68,14 +68,46 @@ fn cut_power(regions: &mut Regions, side: usize, writes: impl Fn(&Regions)) {
     regions.call(side, &["SAVE"]);
     regions.cut();
     writes(regions);
-    let last = format!("the last write of side {side}");
-    regions.call(side, &["SET", "last", &last]);
-    wait_until("the keeper has saved them", SOON, || regions.has_stored(side, &last));
+    write_last(regions, side, &format!("the last write of side {side}"));
     regions.keepers[side].kill();
     regions.instances[side][0].kill();
     regions.instances[side][0].restart();
     regions.keepers[side].restart();
     regions.mend();
+}
+
+fn write_last(regions: &Regions, side: usize, last: &str) {
+    wait_until("the keeper is connected", FAILOVER, || {
+        regions
+            .call(side, &["INFO", "replication"])
+            .text()
+            .contains("state=online")
+    });
+    regions.call(side, &["SET", "last", last]);
+    wait_until("the keeper has saved them", SOON, || regions.has_stored(side, last));
+}
+
+#[test]
+fn writes_between_two_power_cuts_are_counted_and_saved() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    regions.call(NJ, &["SAVE"]);
+    regions.cut();
+    // The keeper keeps running: the only node is frozen, and could not assign it its group again.
+    for last in ["before the first cut", "between the cuts"] {
+        write_last(&regions, NJ, last);
+        regions.instances[NJ][0].kill();
+        regions.instances[NJ][0].restart();
+    }
+    regions.mend();
+    let saved = wait_for("they are listed", FAILOVER, || {
+        std::fs::read_to_string(regions.row()["lost"][0]["file"].as_str()?).ok()
+    });
+    assert!(saved.contains("between the cuts"), "{saved}");
+    regions.wait_equal();
+    assert_eq!(regions.get(BJ, "last"), "before the first cut");
 }
 
 #[test]
