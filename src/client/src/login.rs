@@ -127,7 +127,12 @@ impl ClientCredentials {
             }
             _ if kind.requires_auth() => format!("the node requires a password: {option}"),
             ErrorReplyKind::WrongPassword => {
-                format!("the node rejected user {user} or its password: {option}, or password-file in client.toml")
+                let in_file = if option.starts_with("--node") {
+                    ", or password-file in client.toml"
+                } else {
+                    ""
+                };
+                format!("the node rejected user {user} or its password: {option}{in_file}")
             }
             ErrorReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
             _ => return None,

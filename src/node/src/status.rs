@@ -32,7 +32,7 @@ pub(super) struct StatusUpdater {
     /// The fields that do not change while the node runs.
     pub(super) base: NodeStatus,
     pub(super) policy: ReadPolicy,
-    /// Whether the node is not ready while the cluster has no users.
+    /// Whether the node is not ready until the cluster has had a user.
     pub(super) needs_password: bool,
     pub(super) tls: Tls,
     pub(super) clock: Clock,
@@ -57,7 +57,7 @@ impl StatusUpdater {
             self.handle.set_problems(complaints);
             let raft = self.handle.status(&self.base);
             let status = NodeStatus {
-                ready: raft.ready && !(self.needs_password && self.board.state().users().is_empty()),
+                ready: raft.ready && (!self.needs_password || crate::first_setup::has_had_users(&self.board.state())),
                 stalled_since: self.probe.stalled_since(),
                 probe_latency: self.probe.latency(),
                 certificates: self.tls.expiry(),

@@ -23,6 +23,7 @@ use cfgserver_state::proxies::{
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tracing::{debug, info, warn};
 
+use super::connection::PASSWORD_FILE;
 use super::{Connector, HANDSHAKE_TIMEOUT, TrackerStatus};
 use crate::Config;
 use crate::run::{Board, publish};
@@ -179,8 +180,11 @@ pub async fn report_denial(config: &Config) -> Option<String> {
     let connector = Connector::new(config);
     for node in &config.nodes {
         let incomplete = |_| request(&["CFG", "PROXY", "REPORT", "check"]);
-        if let Ok(reply) = send(&connector, &node.to_string(), incomplete).await {
-            return denial(&reply);
+        match send(&connector, &node.to_string(), incomplete).await {
+            Ok(reply) => return denial(&reply),
+            // Only a failed login names that key.
+            Err(fault) if fault.contains(PASSWORD_FILE) => return Some(fault),
+            Err(_) => {}
         }
     }
     None

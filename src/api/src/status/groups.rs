@@ -91,6 +91,8 @@ impl GroupList {
         // The sort is stable, so groups of equal health stay in name order.
         rows.order_by_key(|listed| listed.row.condition.health);
         let most = match shared {
+            // No search, but a request for the list.
+            GroupFilter::Text(text) if text.is_empty() => usize::MAX,
             GroupFilter::Text(_) => FOUND_MAX,
             GroupFilter::Hosts(_) | GroupFilter::Pool(_) | GroupFilter::Only(_) => ROWS_MAX,
         };

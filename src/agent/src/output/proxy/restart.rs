@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cfgserver_model::DurationMs;
 use tokio::sync::oneshot;
 
 use super::ManagedProxy;
@@ -10,6 +11,9 @@ use crate::output::command::CommandInvocation;
 
 /// Timeout for the restart command. A service manager may wait for the old process to exit.
 pub(in crate::output) const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the old process may outlive a restart command that does not wait for it.
+const EXIT_MS_MAX: DurationMs = 5_000;
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl ManagedProxy {
     /// Restarts the proxy with its current config, and returns the downtime in milliseconds.
@@ -26,7 +30,7 @@ impl ManagedProxy {
                 let words = words.clone();
                 self.service.prepare_restart(self.template.listen()).await;
                 let before = self.clock.now();
-                let restarted = self.run_restart(words).await;
+                let restarted = self.restart_by_command(words).await;
                 if restarted.is_ok() {
                     self.set_running(digest, false);
                 }
@@ -54,6 +58,29 @@ impl ManagedProxy {
             self.set_running(None, true);
         }
         must_restart
+    }
+
+    /// Runs the restart command. Where names wait for a new ring, its exit code is not enough: they would move under the old one.
+    async fn restart_by_command(&self, words: Vec<String>) -> Result<(), String> {
+        let holds_names = self.uses_names() && self.pools.has_replaced_ring();
+        let Some(listen) = self.template.listen().filter(|_| holds_names) else {
+            return self.run_restart(words).await;
+        };
+        let identify = async || {
+            self.process.forget();
+            let owner = self.process.find(listen.to_owned()).await;
+            owner.map(|owner| owner.identity(listen))
+        };
+        let before = identify().await;
+        self.run_restart(words).await?;
+        let since = self.clock.now();
+        while before.is_some() && identify().await == before {
+            if self.clock.now().since(since) >= EXIT_MS_MAX {
+                return Err("the command has succeeded, but the same process is still listening".to_owned());
+            }
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Runs the restart command in its own task, so that an agent shutdown does not abort it
