@@ -67,7 +67,7 @@ fn end_futile_wait(fleet: &Fleet, group: usize, complaint: &str) {
         return;
     }
     let status = fleet.command(&["status", name]).said();
-    if status.contains("has restarted") && status.contains("--allow-old-data") {
+    if status.contains("has restarted") && status.contains("--allow-old-data --to") {
         fleet.command(&["failover", name, "--allow-old-data", "--yes"]);
     }
 }
@@ -122,7 +122,7 @@ fn look_after(fleet: &mut Fleet, complaint: &str) {
         if status.contains("redis-cluster close") {
             fleet.command(&["redis-cluster", "close", name, "--yes"]);
         }
-        if status.contains("To continue: cfgserver changes") {
+        if status.contains("To continue: cfgserver maintenance") {
             fleet.command(&["changes", "resume", name]);
         }
     }
