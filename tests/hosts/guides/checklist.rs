@@ -52,6 +52,16 @@ pub(crate) fn follow() {
         "a repeated command must not undo the switchover"
     );
     nodes[0].types("cfgserver drain 10.0.1.1 --full-copies --dry-run");
+    assert_eq!(
+        document(&nodes[0], "cfgserver maintenance pause --dry-run")["dry-run"],
+        true
+    );
+    assert!(!nodes[0].types(&status).contains("paused"));
+    // The applications log in as `default`.
+    let reset = "cfgserver reset-password --data-dir /var/lib/cfgserver";
+    is_refused(&nodes[0], reset, "--user admin");
+    let (code, said) = nodes[0].tries("cfgserver group set orders quorum=5 --dry-run");
+    assert!(code == Some(2) && said.contains("cannot fail over"), "{said}");
 
     is_refused(
         &laptop,
