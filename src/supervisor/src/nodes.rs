@@ -22,6 +22,8 @@ use crate::password::{as_word, grant};
 use crate::{LOG, RunConfig, sleep_ms};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A leader that could not be reached is tried again after this many queries, since it may only have been restarting.
+const AVOIDED_QUERIES: u32 = 10;
 /// Longer than a node waits for the leader.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(7);
 /// A node whose last contact with the leader is older may have missed a failover.
@@ -35,8 +37,8 @@ pub(crate) struct Nodes<'a> {
     attempts: usize,
     /// The leader that the last node named, to be tried next.
     redirect: Option<HostPort>,
-    /// A leader whose advertised address did not work from here.
-    unreachable: Option<HostPort>,
+    /// A leader whose advertised address did not work from here, and for how many more queries it is avoided.
+    unreachable: Option<(HostPort, u32)>,
     /// The number of nodes in the cluster, as last reported.
     count: u64,
     /// Whether the nodes have denied `CFG START`.
@@ -64,7 +66,7 @@ impl<'a> Nodes<'a> {
         if let Some(leader) = self.redirect.take() {
             match self.dial(&leader).await {
                 Ok(node) => self.connection = Some(node),
-                Err(_) => self.unreachable = Some(leader),
+                Err(_) => self.unreachable = Some((leader, AVOIDED_QUERIES)),
             }
         }
         if let Some(open) = self.connection.take() {
@@ -139,8 +141,10 @@ impl<'a> Nodes<'a> {
         };
         // Prefer the leader: no other node probes replicas closely enough to tell whether they can be promoted.
         let leader = info.get("raft_leader_address").and_then(|address| address.parse().ok());
-        self.redirect = leader
-            .filter(|leader| info.get("raft_role") != Some("leader") && Some(leader) != self.unreachable.as_ref());
+        let count_down = |(address, left): (HostPort, u32)| Some((address, left.checked_sub(1)?));
+        self.unreachable = self.unreachable.take().and_then(count_down);
+        let is_avoided = |leader: &HostPort| self.unreachable.as_ref().is_some_and(|(address, _)| address == leader);
+        self.redirect = leader.filter(|leader| info.get("raft_role") != Some("leader") && !is_avoided(leader));
         self.connection = Some(node);
         Ok(group)
     }

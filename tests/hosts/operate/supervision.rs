@@ -16,8 +16,9 @@ use crate::node::Node;
 const USER: &str = "run";
 const PASSWORD: &str = "a-password-of-the-instances";
 const PASSWORD_FILE: &str = "run-user.password";
-/// The rights that `docs/start/containers.md` lists.
-const RIGHTS: &str = "+info +subscribe +cfg|by +cfg|status +cfg|monitor +cfg|start +sentinel allchannels";
+/// The rights that `docs/security/authentication.md` lists.
+const RIGHTS: &str =
+    "+ping +info +subscribe +cfg|by +cfg|get +cfg|inherit +cfg|status +cfg|monitor +cfg|start +sentinel allchannels";
 /// Added to the port of Redis for `--primary-listen`.
 const FORWARDER_PORT: u16 = 20_000;
 /// Added to the port of Redis for `--http-listen`.
