@@ -1,4 +1,4 @@
-//! What a client may not do leaves no trace: every request of every transcript, from connections that may not send it.
+//! What a client may not do leaves no trace but its denial: every request of every transcript, from connections that may not send it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -119,7 +119,17 @@ fn changes(effect: &Effect) -> bool {
             },
             _ => true,
         },
-        Effect::Local { act, then } => !matches!(act, LocalAction::Denied(_)) || changes(then),
+        Effect::Local { act, then } => !records_own_denial(act) || changes(then),
+    }
+}
+
+/// Whether an action only records that this client was denied: in `ACL LOG`, or as a refused agent on the client's own host.
+fn records_own_denial(act: &LocalAction) -> bool {
+    let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+    match act {
+        LocalAction::Denied(_) => true,
+        LocalAction::RefusedProxy(address) => host(address) == host(FAR),
+        _ => false,
     }
 }
 

@@ -207,7 +207,8 @@ fn http_shows_status_history_and_changes_as_json() {
         assert_eq!(json(http, path)["groups"][0]["name"], "a/b", "{path}");
     }
     let plan = json(http, "/v1/drain/127.0.0.1");
-    assert_eq!(plan["refused"][0]["kind"], "planned-work", "{plan}");
+    assert_eq!(plan["refused"][0]["kind"], "majority", "{plan}");
+    assert!(plan["on-hold"].as_str().unwrap().contains("disabled"), "{plan}");
     assert!(
         plan["lines"][0].as_str().unwrap().contains("cannot be drained"),
         "{plan}"

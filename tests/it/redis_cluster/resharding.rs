@@ -103,7 +103,7 @@ fn a_cancelled_resharding_closes_its_slots_and_can_go_on() {
         begin(&node);
         expect(&node, &RESHARD, 1, "another operation is in progress");
         expect(&node, &["changes", "cancel", NAME], 0, "");
-        wait_finding(&node, "cluster-change-cancelled", "changes resume carts");
+        wait_finding(&node, "cluster-change-cancelled", "maintenance resume carts");
         shards.wait_closed(keys + LISTS);
         expect(&node, &["changes", "resume", NAME], 0, "");
         expect(&node, &["changes", "--watch"], 0, "");

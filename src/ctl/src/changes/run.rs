@@ -88,6 +88,10 @@ pub fn run(
             (ErrorReplyKind::NoSuchGroup, [_, group]) => CommandRefused(format!("there is no group '{group}'")),
             _ => CommandRefused(refusal),
         })?;
+        // Scripts may rely on the silence of earlier releases.
+        if !options.dry_run && !options.json && !io::stdout().is_terminal() {
+            return Ok(EXIT_OK);
+        }
         let (verbs, group, for_ms) = match wanted {
             ChangesAction::Pause(ms) => (["Paused", "pause"], None, *ms),
             ChangesAction::Cancel(group) => (["Cancelled", "cancel"], Some(group), None),
