@@ -74,7 +74,7 @@ impl Role {
             }
             Self::Monitoring => {
                 "+ping +info +role +client|setname +client|setinfo +sentinel|ckquorum +sentinel|master +sentinel|masters \
-                 +sentinel|replicas +sentinel|sentinels +sentinel|slaves +cfg|explain +cfg|history +cfg|metrics +cfg|nodes \
+                 +sentinel|replicas +sentinel|sentinels +sentinel|slaves +cfg|explain +cfg|metrics +cfg|nodes \
                  +cfg|proxies +cfg|rollout +cfg|status"
             }
         };
