@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cfgserver_protocol::AdminRequest;
 use cfgserver_raft::consensus::{NodeFailure, RaftBootstrap};
-use cfgserver_raft::storage::{MetaKey, RocksStore, Store};
+use cfgserver_raft::storage::{MetaKey, OpenError, RocksStore, Store};
 use cfgserver_state::State;
 use cfgserver_test_support::archives;
 use cfgserver_test_support::damage::spoil;
@@ -30,8 +30,10 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
     for round in 0..300 {
         node.monitor(&format!("group-{round}"), 7000 + round).await;
     }
-    let store = std::sync::Arc::downgrade(&node.kill().await.store);
-    until_true("its last task has closed the store", || store.strong_count() == 0).await;
+    node.kill().await;
+    // The lock is released only when the store's destructor ends, after its last reference is gone.
+    let is_in_use = || matches!(RocksStore::open(dir.path(), "fresh"), Err(OpenError::InUse { .. }));
+    until_true("its last task has closed the store", || !is_in_use()).await;
     let node = TestNode::start(plan(dir.path()), listen_again(&address).await)
         .await
         .unwrap();
