@@ -109,6 +109,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         905_999,
         907_646,
         1_231_938_655_000_009_945,
+        4_189_252_792_000_001_648,
     ],
     seeds: 500,
     goals: reached::goals,

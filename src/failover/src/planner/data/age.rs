@@ -1,7 +1,9 @@
 //! Determines for how long the primary took writes that a member lacks. Data is as old as its offset or its link shows; an append-only
 //! file is as old as the moment when its member was last in sync or the primary. Every figure is a lower bound.
 
-use cfgserver_model::{AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason};
+use cfgserver_model::{
+    AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch,
+};
 
 use crate::planner::data::ObservedReplica;
 use crate::planner::data::freshness::{SHORT_GAP_MS, has_replicated, is_restarted};
@@ -96,14 +98,26 @@ fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) ->
     let fork = last.fork.as_ref().zip(info.position());
     let has_left_stream = fork.is_some_and(|(fork, at)| fork.replid == at.replid);
     let until = until.or(has_left_stream.then_some(switched_at))?;
-    // The primary took no writes during the outage before an automatic failover, so that time is not missing data.
-    let outage_ms = if last.automatic {
-        group.config.effective_down_after_ms() + ROUNDING_MS
-    } else {
-        0
-    };
+    let outage_ms = outage_before(builder, last);
     let is_at_switch = until.plus(outage_ms) >= switched_at && (until < switched_at || has_left_stream);
     Some(if is_at_switch { switched_at } else { until })
+}
+
+/// Returns for how long the former primary may have taken no writes before a switch. That time is not missing data.
+fn outage_before(builder: &PlanBuilder<'_>, switch: &Switch) -> DurationMs {
+    if !switch.automatic {
+        return 0;
+    }
+    let (switched_at, down_after_ms) = (
+        builder.instant_of(switch.at),
+        builder.group.config.effective_down_after_ms(),
+    );
+    // A refused connection, or a crash that `cfgserver run` reports, ends the outage long before down-after.
+    let served_at = builder.sighting(switch.from).and_then(|seen| seen.continuity.served_at);
+    let silent_ms = served_at
+        .filter(|at| *at <= switched_at)
+        .map(|at| switched_at.since(at));
+    silent_ms.unwrap_or(down_after_ms).min(down_after_ms) + ROUNDING_MS
 }
 
 /// Returns the last moment at which the primary is known to have served.
