@@ -200,9 +200,10 @@ pub(super) fn possible_confirmers(builder: &PlanBuilder<'_>, record: &Durability
         .collect()
 }
 
-/// Returns the INFO of a recorded primary that answers as a replica, and so takes no writes.
+/// Returns the INFO of a recorded primary that answers as a replica, and so takes no writes. One that has fallen silent may be a master
+/// again: its last INFO can be from a switchover that was rolled back.
 fn demoted_primary(builder: &PlanBuilder<'_>) -> Option<Arc<InstanceInfo>> {
-    primary_as_replica(builder).filter(|info| !info.loading)
+    primary_as_replica(builder).filter(|info| !info.loading && builder.accepts_commands(builder.group.primary))
 }
 
 /// Returns what a failover for this purpose has to show.
