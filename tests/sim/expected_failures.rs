@@ -2,7 +2,7 @@
 
 use crate::record::Story;
 use crate::runner::Simulator;
-use crate::{confirmed_writes, full, groups, joined, workloads};
+use crate::{confirmed_writes, full, groups, joined, redis_clusters, workloads};
 
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
@@ -178,6 +178,40 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "the sides differ",
         cause: "The follower gives a set an expiry time and removes its last member, while the decider adds another. The follower's key \
             is created anew without that time, and the decider's has it",
+    },
+    ExpectedFailure {
+        simulator: &joined::SIMULATOR,
+        seed: 844_365_664_000_003_473,
+        invariant: "the addition b\"22\" is missing",
+        cause: "The decider fails over, and loses the end of a batch that the follower has applied. That batch lacks earlier increments \
+            of the key, so counting its commands takes the lost one for kept, and it is not sent back",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 4_189_252_792_000_001_073,
+        invariant: "the last copy is not overwritten",
+        cause: "An operator makes the new primary a replica 0.1 s after a failover. By its last INFO it has all writes of the old primary, \
+            which is pointed at it without a loss report. Redis cannot make REPLICAOF depend on the state of the source",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 4_189_252_792_000_019_170,
+        invariant: "only the group's own instances are ordered",
+        cause: "An unrelated server takes the address of an instance 50 ms after that has joined, before the leader has recorded its paths",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_056_926_329_000_003_856,
+        invariant: "80 s after the last fault: shard-1: A0 is no primary",
+        cause: "A switchover begins 0.1 s after the nodes were restored, before any replica vouches. The primary restarts after it has \
+            stepped down, from files that show no position. No write is lost, and status names the command",
+    },
+    ExpectedFailure {
+        simulator: &redis_clusters::SIMULATOR,
+        seed: 2_655_263_809_000_000_120,
+        invariant: "a primary loses a slot with keys",
+        cause: "The source of a slot dies before it hears of the new owner, and returns as a replica 0.1 s before the whole cluster restarts \
+            at new addresses. It then wins an election with its outdated slots",
     },
 ];
 

@@ -256,6 +256,8 @@ impl Simulation {
         let source = self.primary_of(other);
         let source = source.filter(|primary| own != Some(other) && *primary != who);
         let followed = source.filter(|_| self.core.chance.permille(500));
+        // A primary that is loading gives nobody a copy, and does not show its replication id yet.
+        let source = source.filter(|primary| !self.core.fleet.servers[*primary].loading(self.core.now));
         (source, followed.map(|primary| self.core.fleet.servers[primary].address))
     }
 }
