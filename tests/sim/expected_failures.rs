@@ -49,26 +49,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_494_009_890_000_018_959,
-        invariant: "61 s after the last fault: shard-1: A0 is no primary",
-        cause: "The setting is turned off after a restore from an old backup, and the last primary has lost its data. No replica shows a \
-            replication id that the backup knows",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 7_033_975,
-        invariant: "one primary takes writes",
-        cause: "With a setting of 2, the isolated primary's only replica loses its host and reconnects within the lease. Redis counts both \
-            connections, and accepts unconfirmed writes for another second",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 7_052_704,
-        invariant: "one primary takes writes",
-        cause: "With a setting of 2, Redis counts both connections of a replica that reconnects to the isolated primary within the lease",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 8_205_454,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
         cause: "The leader and the old primary die during a switchover, before any replica vouches for the last one. The primary \
@@ -80,26 +60,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "80 s after the last fault: shard-1: A0 does not follow A2",
         cause: "The new primary restarts empty while the other replica still follows the restarted old one. Neither can show what it \
             confirmed, so the group waits for an operator, and no instance has the stream by which status would name one to promote",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_016_467,
-        invariant: "confirmed writes survive: A1 has the confirmed",
-        cause: "The primary restarts empty at a new address on Redis 6, while the replica with the most data has \
-            restarted too. The primary is accepted, and the other replica is attached to it",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_017_799,
-        invariant: "the primary keeps taking writes",
-        cause: "The leader stalls right after a promotion, which the next one aborts. The old primary returns with its \
-            minimum, and without a replica",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_943_380_972_000_000_812,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
-        cause: "A leader that is cut off undoes a switchover's promotion while the old primary restarts. No write is lost",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -124,13 +84,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             waits for an operator",
     },
     ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_008_286,
-        invariant: "60 s after the last fault: shard-1: A1 is no primary",
-        cause: "The nodes are restored while a failover has disconnected the replicas, from a backup that is several \
-            switches old. The group waits for an operator",
-    },
-    ExpectedFailure {
         simulator: &full::SIMULATOR,
         seed: 4_293_258_631_000_000_123,
         invariant: "the last copy is not overwritten",
@@ -146,24 +99,10 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_080_625_838_000_009_149,
-        invariant: "confirmed writes survive: A1 lacks",
-        cause: "The nodes are restored from a backup that is two failovers old. Its primary has restarted since, and was promoted \
-            again. That looks like a restart from a snapshot of the fenced master in between, which has more bytes and replaces it",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_002_199,
         invariant: "confirmed writes survive: A1 lacks",
         cause: "The nodes are restored twice, while the primary and a replica restart, and the other replica is cut off. \
             That replica is promoted, although the primary's file has one more confirmed write",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_080_625_838_000_003_009,
-        invariant: "confirmed writes survive: A1 has the confirmed",
-        cause: "The primary restarts empty, and its only replica restarts from an older file as it is promoted. The \
-            primary is accepted before the replica answers again. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -212,6 +151,34 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "a primary loses a slot with keys",
         cause: "The source of a slot dies before it hears of the new owner, and returns as a replica 0.1 s before the whole cluster restarts \
             at new addresses. It then wins an election with its outdated slots",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 1_014_201_016_000_004_414,
+        invariant: "a split loses no write",
+        cause: "An instance of another group takes the dead primary's address, and is promoted there 0.6 s after the failover. One proxy \
+            has not restarted yet, and still sends the first group's keys to that address",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 844_346_117_000_006_281,
+        invariant: "confirmed writes survive: A0 has the confirmed",
+        cause: "Both instances of a group without persistence crash. The primary returns empty, and is accepted while the replica loads the \
+            file of its last full resync. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 844_346_117_000_015_217,
+        invariant: "65 s after the last fault: A0 has Minimum",
+        cause: "With a setting of 2, the primary restarts empty, one replica copies it, and another restarts from files that show no \
+            position. No write is lost, and status names the command",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 844_346_117_000_016_041,
+        invariant: "confirmed writes survive: A4 lacks",
+        cause: "On Redis 6, the primary restarts without keys, and two replicas copy it before they are disconnected. They confirm a write \
+            that leaves no key, so they look emptied, and a replica of the earlier process is promoted",
     },
 ];
 

@@ -82,6 +82,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::LeaseNotAwaited
             | Mutation::LaggingCandidate,
         ) => (simulator == Kind::ConfirmedWrites).then_some(5_000),
+        (_, Mutation::CandidateNotFenced) => (simulator == Kind::ConfirmedWrites).then_some(20_000),
         (Kind::Shards | Kind::Joined | Kind::Workloads | Kind::ConfirmedWrites, _) => None,
         (
             Kind::Fast,

@@ -141,6 +141,8 @@ listed_enum! {
         LeaseNotAwaited,
         /// A replica is promoted although another one has later writes that may be confirmed.
         LaggingCandidate,
+        /// A candidate accepts writes before its promotion is committed.
+        CandidateNotFenced,
     }
 }
 

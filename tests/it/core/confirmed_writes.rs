@@ -266,7 +266,9 @@ fn a_supervised_group_fails_over_and_its_old_primary_returns_as_a_replica() {
 
     pods.kill(0);
     wait_until("the replica is promoted", FAILOVER, || pods.primary() == Some(1));
-    assert!(pods.direct(1).call(&["SET", "alone", "1"]).is_ok());
+    wait_until("the new primary accepts writes alone", SOON, || {
+        pods.direct(1).call(&["SET", "alone", "1"]).is_ok()
+    });
 
     pods.start_with(0, &options, &[]);
     pods.wait_ready();

@@ -1,9 +1,10 @@
-//! A former primary accepts no write once its successor has accepted one.
+//! A former primary accepts no write once its successor has accepted one. Nor does the candidate of a failover that was given up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::Group;
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{FailoverKind, Group, RunId};
 use cfgserver_state::{Command, CommandOutcome, State};
 
 use super::{Invariant, Scene};
@@ -108,6 +109,58 @@ pub(super) struct OneWriter {
     succession: Succession,
     /// The instance that accepted the last write, among those that were the primary then.
     writer: Option<Index>,
+    /// Processes that a failover has promoted under the promises, and that no lookup has named since.
+    unnamed: BTreeMap<Index, RunId>,
+    /// Whether the last failover that began was a switchover.
+    is_switchover: bool,
+}
+
+impl OneWriter {
+    fn note_promotions(&mut self, scene: &dyn Scene, fact: &Fact, have_promises_ended: bool) {
+        let fleet = scene.fleet();
+        if let Fact::OrderDone {
+            server,
+            run_id,
+            order: Order::Promote,
+            ..
+        } = fact
+        {
+            // In a switchover the old primary has stepped down, and no client may meet a refusal.
+            let is_promised = self.succession.was_last_promised() && !self.is_switchover;
+            self.unnamed.extend(is_promised.then(|| (*server, run_id.clone())));
+        }
+        if let Fact::Committed {
+            command,
+            outcome: CommandOutcome::Done { .. },
+            ..
+        } = fact
+            && let Command::OpenFailover { kind, .. } = command.as_ref()
+        {
+            self.is_switchover = *kind == FailoverKind::Coordinated;
+        }
+        let primary = self.succession.primary();
+        self.unnamed.retain(|who, run_id| {
+            let server = &fleet.servers[*who];
+            let is_same = server.running && server.is_primary() && server.run_id() == *run_id;
+            is_same && Some(*who) != primary && !have_promises_ended
+        });
+    }
+
+    /// Fails if a client that connects directly could write to an unnamed candidate while the primary accepts writes.
+    fn check_unnamed(&self, scene: &dyn Scene, primary: Index) -> Result<(), String> {
+        let fleet = scene.fleet();
+        match self
+            .unnamed
+            .keys()
+            .find(|who| !fleet.lacks_replicas(**who, scene.now()))
+        {
+            None => Ok(()),
+            Some(who) => Err(format!(
+                "{} was promoted in vain, and would accept a write beside {}",
+                fleet.servers[*who].name, fleet.servers[primary].name
+            )),
+        }
+    }
 }
 
 impl Invariant for OneWriter {
@@ -116,7 +169,8 @@ impl Invariant for OneWriter {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        self.succession.observe(scene, fact);
+        let have_promises_ended = self.succession.observe(scene, fact);
+        self.note_promotions(scene, fact, have_promises_ended);
         let Fact::WriteAccepted { server } = *fact else {
             return Ok(());
         };
@@ -133,7 +187,7 @@ impl Invariant for OneWriter {
             if self.writer.replace(server).is_some_and(|former| former != server) {
                 scene.judges(self.name());
             }
-            return Ok(());
+            return self.check_unnamed(scene, server);
         }
         match self
             .writer

@@ -1,16 +1,16 @@
 //! Fences an old primary that the leader may not reach: its replicas are disconnected, and without their acknowledgements it confirms no
-//! write, and soon accepts none.
+//! write, and soon accepts none. Also fences its successor until the promotion is committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, CollectMap, Durability, DurabilityCheck, DurationMs, Failover, FailoverKind, InstanceInfo, Instant, Role,
-    WriteMinimum,
+    Address, CollectMap, Durability, DurabilityCheck, DurationMs, Failover, FailoverKind, InstanceInfo, Instant,
+    MinimumProblem, Role, WriteMinimum,
 };
 
-use super::upkeep::{is_due, order_with_backoff};
+use super::upkeep::{is_due, last_result, order_with_backoff};
 use super::witnesses::{self, Unconfirmed, answer, possible_confirmers};
 use crate::planner::data::age::ROUNDING_MS;
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
@@ -30,7 +30,7 @@ const OTHERS_FIRST_MS: DurationMs = 200;
 const NOTICE_MS: DurationMs = 100;
 
 pub(crate) enum Fencing {
-    /// The old primary accepts no more writes, and the candidate has every confirmed one.
+    /// Neither the old primary nor the candidate accepts writes, and the candidate has every confirmed one.
     Done,
     Pending,
     /// The candidate may lack a confirmed write.
@@ -136,7 +136,39 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
     if !are_all_disconnected && unsettled + record.unidentified as usize >= record.required as usize {
         return Fencing::Pending;
     }
-    is_primary_fenced(builder, failover, record, &unlinked)
+    let is_candidate_fenced = fence_candidate(builder, candidate);
+    match is_primary_fenced(builder, failover, record, &unlinked) {
+        Fencing::Done if !is_candidate_fenced => Fencing::Pending,
+        fencing => fencing,
+    }
+}
+
+/// Gives the candidate a minimum, so that it refuses writes until its promotion is committed: a leader that is cut off can still promote
+/// it, while the next one keeps the old primary. Returns whether that is done, or the candidate denies it.
+fn fence_candidate(builder: &mut PlanBuilder<'_>, candidate: Address) -> bool {
+    let Some(info) = fresh_info(builder, candidate) else {
+        return false;
+    };
+    let is_denied = last_result(builder, candidate, 1) == Some(Some(MinimumProblem::Denied));
+    let is_done = info.needs_replicas || is_denied || defects::is_on(Mutation::CandidateNotFenced);
+    if !is_done {
+        order_with_backoff(builder, (candidate, &info.run_id), Order::Require { replicas: 1 });
+    }
+    is_done
+}
+
+/// Lets a candidate accept writes once its promotion is committed. This does not wait for the next poll, because clients are on their way.
+pub(crate) fn release_candidate(builder: &mut PlanBuilder<'_>, failover: &Failover) {
+    let (candidate, run_id) = (failover.candidate, &failover.candidate_run_id);
+    let is_fenced = |(info, _): (Arc<InstanceInfo>, _)| info.run_id == *run_id && info.needs_replicas;
+    let has_no_minimum = builder
+        .group
+        .durability
+        .as_ref()
+        .is_some_and(|record| record.minimum == 0);
+    if has_no_minimum && builder.info(candidate).is_some_and(is_fenced) {
+        order_with_backoff(builder, (candidate, run_id), Order::Require { replicas: 0 });
+    }
 }
 
 fn is_primary_fenced(

@@ -307,7 +307,11 @@ fn clear_former_primaries(builder: &mut PlanBuilder<'_>, next: &mut Durability) 
 }
 
 /// Returns how the last order to an instance ended, if it required so many replicas and got a reply.
-fn last_result(builder: &PlanBuilder<'_>, address: Address, replicas: u32) -> Option<Option<MinimumProblem>> {
+pub(super) fn last_result(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    replicas: u32,
+) -> Option<Option<MinimumProblem>> {
     let LastOrderStatus::Ended(last) =
         builder.last_order(address, Instant(0), |order| *order == Order::Require { replicas })
     else {

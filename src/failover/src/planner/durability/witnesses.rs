@@ -183,7 +183,12 @@ pub(super) fn possible_confirmers(builder: &PlanBuilder<'_>, record: &Durability
             |info: Arc<InstanceInfo>| info.primary == Some(builder.group.primary) || info.has_stepped_down();
         // Until the first barrier, the writes from before a switch may be on the former primary alone.
         let may_have_writes = record.required == 0 || answer(builder, **address).is_some_and(points_at_primary);
-        member.quarantine.is_none() && may_have_writes
+        // If that one seems unrelated, it is either absent or has moved its files, so it still counts.
+        let is_former_primary = builder
+            .group
+            .last_promotion()
+            .is_some_and(|last| last.from == **address);
+        may_have_writes && (member.quarantine.is_none() || record.required == 0 && is_former_primary)
     });
     // A restarted primary can have replicas before its process is recorded, so add those that it lists.
     let primary = answer(builder, builder.group.primary).filter(|info| record.process.as_ref() != Some(&info.run_id));

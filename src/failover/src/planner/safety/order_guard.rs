@@ -152,6 +152,7 @@ pub(crate) fn broken_rule(
         }
         Order::Require { replicas } => {
             let is_allowed = group.durability.as_ref().is_some_and(|record| match promoting {
+                Some(open) if address == open.candidate && address != group.primary => *replicas > 0,
                 _ if address != group.primary => *replicas == 0 && info.is_some_and(|info| info.role == Role::Replica),
                 Some(_) => *replicas >= record.minimum,
                 None => *replicas == record.minimum,

@@ -11,7 +11,7 @@ use cfgserver_model::{
 use cfgserver_state::Command;
 
 use crate::planner::candidates::release::needs_upgrade;
-use crate::planner::durability::upkeep;
+use crate::planner::durability::{fencing, upkeep};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity::same_replid;
 use crate::planner::safety::returned_primary;
@@ -32,6 +32,9 @@ const RETRY_MS: DurationMs = 1_000;
 const REFRESH_MS: DurationMs = 200;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
+    if builder.group.config.mode == GroupMode::Manage {
+        fencing::release_candidate(builder, failover);
+    }
     let reached = reached(builder, steps);
     if !reached.is_empty() {
         let (group, on) = builder.target();
