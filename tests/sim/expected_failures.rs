@@ -180,6 +180,13 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "On Redis 6, the primary restarts without keys, and two replicas copy it before they are disconnected. They confirm a write \
             that leaves no key, so they look emptied, and a replica of the earlier process is promoted",
     },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 3_471_317_869_000_002_489,
+        invariant: "65 s after the last fault: shard-1: A1 does not follow A0",
+        cause: "All instances restart from files that show no position, and clients empty the primary's queue before the replicas are \
+            attached. No INFO shows a key again, so the replicas seem to have the only ones",
+    },
 ];
 
 impl ExpectedFailure {
