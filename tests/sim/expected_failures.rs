@@ -187,6 +187,13 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "All instances restart from files that show no position, and clients empty the primary's queue before the replicas are \
             attached. No INFO shows a key again, so the replicas seem to have the only ones",
     },
+    ExpectedFailure {
+        simulator: &full::SIMULATOR,
+        seed: 924_632_230_000_000_035,
+        invariant: "the last copy is not overwritten",
+        cause: "The primary restarts empty while the nodes are down. Clients write to it, and empty it again. A replica that an operator has \
+            promoted meanwhile still has one of those keys, and is pointed at it. The loss is reported",
+    },
 ];
 
 impl ExpectedFailure {

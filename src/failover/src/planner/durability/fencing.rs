@@ -28,6 +28,8 @@ const FRESH_MS: DurationMs = 1_500;
 const OTHERS_FIRST_MS: DurationMs = 200;
 /// How often replicas are read while they have yet to notice that the primary's process has ended.
 const NOTICE_MS: DurationMs = 100;
+/// The `min-replicas-to-write` of a candidate. One would not do: a joining instance may replicate from it.
+const UNREACHABLE_MINIMUM: u32 = 1_000;
 
 pub(crate) enum Fencing {
     /// Neither the old primary nor the candidate accepts writes, and the candidate has every confirmed one.
@@ -149,10 +151,11 @@ fn fence_candidate(builder: &mut PlanBuilder<'_>, candidate: Address) -> bool {
     let Some(info) = fresh_info(builder, candidate) else {
         return false;
     };
-    let is_denied = last_result(builder, candidate, 1) == Some(Some(MinimumProblem::Denied));
+    let is_denied = last_result(builder, candidate, UNREACHABLE_MINIMUM) == Some(Some(MinimumProblem::Denied));
     let is_done = info.needs_replicas || is_denied || defects::is_on(Mutation::CandidateNotFenced);
     if !is_done {
-        order_with_backoff(builder, (candidate, &info.run_id), Order::Require { replicas: 1 });
+        let replicas = UNREACHABLE_MINIMUM;
+        order_with_backoff(builder, (candidate, &info.run_id), Order::Require { replicas });
     }
     is_done
 }
