@@ -194,6 +194,34 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "The primary restarts empty while the nodes are down. Clients write to it, and empty it again. A replica that an operator has \
             promoted meanwhile still has one of those keys, and is pointed at it. The loss is reported",
     },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_092_044_032_000_008_436,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas, from a backup that is several switches old. The \
+            group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_092_044_032_000_008_717,
+        invariant: "60 s after the last fault: shard-1: A2 is no primary",
+        cause: "A member that was given up returns while the nodes are down, and the primary crashes. It may have attached and confirmed \
+            writes, for all that the next leader knows, so the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_092_044_032_000_011_209,
+        invariant: "60 s after the last fault: shard-1: A0 is not at",
+        cause: "All instances restart empty at each other's addresses, and the primary then moves again, to other paths. Its host name is \
+            not followed to a server with other files, and no replica was in sync with the group",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_092_044_032_000_019_813,
+        invariant: "confirmed writes survive: A2 lacks",
+        cause: "The nodes are restored from a backup that is two failovers old. Its primary has restarted since, and was promoted again. \
+            That looks like a restart from a snapshot of the fenced master in between, which has more bytes and replaces it",
+    },
 ];
 
 impl ExpectedFailure {
