@@ -36,10 +36,12 @@ fn a_frozen_redis_fails_the_liveness_probe_until_it_responds() {
 fn without_nodes_a_primary_gets_clients_only_while_its_replicas_follow_it() {
     let Some(mut pods) = Pods::running(2) else { return };
     let mut client = pods.forwarded(0);
+    let mut serves =
+        |pods: &Pods| pods.readiness(0).as_deref() == Some("ready") && client.call(&["SET", "meanwhile", "1"]).is_ok();
+    // The primary's `run` learns of the replica only with its next query of the nodes.
+    holds_for("the primary serves", A_WHILE, || serves(&pods));
     pods.node.freeze();
-    holds_for("nothing stops", 2 * A_WHILE, || {
-        pods.readiness(0).as_deref() == Some("ready") && client.call(&["SET", "meanwhile", "1"]).is_ok()
-    });
+    holds_for("nothing stops", 2 * A_WHILE, || serves(&pods));
     pods.direct(1).call(&["REPLICAOF", "NO", "ONE"]);
     (0..2).for_each(|pod| pods.wait_for_reason(pod, "has left the primary"));
     assert!(client.try_call(&["PING"]).is_err());
