@@ -5,7 +5,7 @@ set -eu
 cd "$AUTH_DIR"
 
 APP_RULES="allchannels +@connection +@pubsub -@admin -publish +info +role +sentinel|ckquorum +sentinel|get-master-addr-by-name +sentinel|get-primary-addr-by-name +sentinel|master +sentinel|masters +sentinel|primaries +sentinel|primary +sentinel|replicas +sentinel|sentinels +sentinel|slaves"
-EXPORTER_RULES="+ping +info +role +client|setname +client|setinfo +sentinel|ckquorum +sentinel|master +sentinel|masters +sentinel|replicas +sentinel|sentinels +sentinel|slaves +cfg|explain +cfg|history +cfg|metrics +cfg|nodes +cfg|proxies +cfg|rollout +cfg|status"
+EXPORTER_RULES="+ping +info +role +client|setname +client|setinfo +sentinel|ckquorum +sentinel|master +sentinel|masters +sentinel|replicas +sentinel|sentinels +sentinel|slaves +cfg|explain +cfg|metrics +cfg|nodes +cfg|proxies +cfg|rollout +cfg|status"
 
 # create USER FILE RULES OPTION...: adds the file's password to the user. Earlier passwords stay valid, so that clients can move.
 create() {
