@@ -222,6 +222,13 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "The nodes are restored from a backup that is two failovers old. Its primary has restarted since, and was promoted again. \
             That looks like a restart from a snapshot of the fenced master in between, which has more bytes and replaces it",
     },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_477,
+        invariant: "one primary takes writes",
+        cause: "The nodes are restored from a backup that lacks the last switch. The former primary then restarts under cfgserver run as a \
+            master, and two replicas that were never repointed attach to it. That counts as proof that it was not replaced",
+    },
 ];
 
 impl ExpectedFailure {
