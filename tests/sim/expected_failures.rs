@@ -7,6 +7,7 @@ use crate::{confirmed_writes, full, groups, joined, redis_clusters, workloads};
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
     pub(crate) seed: u64,
+    variant: u64,
     invariant: &'static str,
     cause: &'static str,
 }
@@ -15,6 +16,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 915_645,
+        variant: 0,
         invariant: "a coordinated switch loses no acknowledged write",
         cause: "An operator promotes the candidate while Redis's FAILOVER runs, and the old primary hangs. That looks as if FAILOVER had \
             completed",
@@ -22,6 +24,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 11_025_736,
+        variant: 0,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored from a backup that is two failovers old, and the primary then loses its data. Redis keeps two \
             replication ids, so no instance shows one that the backup knows",
@@ -29,6 +32,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 2_251_313_288_000_010_025,
+        variant: 0,
         invariant: "a split loses no write",
         cause: "A proxy has not been restarted since before the last failover, and the split promotes that former primary. The proxy sends \
             it keys of the other half",
@@ -36,6 +40,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 2_719_918_933_000_007_925,
+        variant: 0,
         invariant: "the best replica is chosen",
         cause: "The primary dies twice, and no node has seen its last replication id. With commits of over a second, only one replica is on \
             record with that id when the failover opens, and it has 172 bytes less than the other",
@@ -43,6 +48,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 2_719_918_933_000_009_556,
+        variant: 0,
         invariant: "only the committed candidate is promoted",
         cause: "Both replicas copy an emptied primary just before their promotions, which are aborted. One takes a write as a stray master, \
             and the other is promoted",
@@ -50,6 +56,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 8_205_454,
+        variant: 0,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
         cause: "The leader and the old primary die during a switchover, before any replica vouches for the last one. The primary \
             returns as a replica whose files show no position. No write is lost, and status names the command",
@@ -57,6 +64,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_943_380_972_000_009_257,
+        variant: 0,
         invariant: "80 s after the last fault: shard-1: A0 does not follow A2",
         cause: "The new primary restarts empty while the other replica still follows the restarted old one. Neither can show what it \
             confirmed, so the group waits for an operator, and no instance has the stream by which status would name one to promote",
@@ -64,6 +72,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_014_835,
+        variant: 0,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
         cause: "One of two replicas restarts with the primary, under cfgserver run. The other has every write that two \
             confirmed, but the protection in force was one, and no sample shows it to be newer than the primary's \
@@ -72,6 +81,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_000_078,
+        variant: 0,
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored during a switchover, from a backup that is two switches old. The new primary has \
             no replica yet, and the group waits for an operator",
@@ -79,6 +89,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_000_778,
+        variant: 0,
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored during a switchover, from a backup from before any replica was in sync. The group \
             waits for an operator",
@@ -86,6 +97,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &full::SIMULATOR,
         seed: 4_293_258_631_000_000_123,
+        variant: 0,
         invariant: "the last copy is not overwritten",
         cause: "A candidate copies the emptied primary just before its promotion, which is aborted. It has keys later, as a stray master, and \
             is pointed at the primary, which is still empty. The loss is reported",
@@ -93,6 +105,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &full::SIMULATOR,
         seed: 4_843_108_000_000_135,
+        variant: 0,
         invariant: "whoever has most of the history is the primary",
         cause: "The primary restarts empty twice within two seconds, while the leader changes. It stays, although the replica, which is cut \
             off from it, has 582 bytes of an earlier process. The loss is reported",
@@ -100,6 +113,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_002_199,
+        variant: 0,
         invariant: "confirmed writes survive: A1 lacks",
         cause: "The nodes are restored twice, while the primary and a replica restart, and the other replica is cut off. \
             That replica is promoted, although the primary's file has one more confirmed write",
@@ -107,6 +121,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_004_123,
+        variant: 0,
         invariant: "60 s after the last fault: A0 has Minimum",
         cause: "The nodes are restored just after a failover, from a backup from before it. The group waits for an operator, and \
             the former primary keeps its minimum",
@@ -114,6 +129,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &joined::SIMULATOR,
         seed: 3_112_202_700_068_008,
+        variant: 0,
         invariant: "the sides differ",
         cause: "The follower gives a set an expiry time and removes its last member, while the decider adds another. The follower's key \
             is created anew without that time, and the decider's has it",
@@ -121,6 +137,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &joined::SIMULATOR,
         seed: 844_365_664_000_003_473,
+        variant: 0,
         invariant: "the addition b\"22\" is missing",
         cause: "The decider fails over, and loses the end of a batch that the follower has applied. That batch lacks earlier increments \
             of the key, so counting its commands takes the lost one for kept, and it is not sent back",
@@ -128,6 +145,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 4_189_252_792_000_001_073,
+        variant: 0,
         invariant: "the last copy is not overwritten",
         cause: "An operator makes the new primary a replica 0.1 s after a failover. By its last INFO it has all writes of the old primary, \
             which is pointed at it without a loss report. Redis cannot make REPLICAOF depend on the state of the source",
@@ -135,12 +153,14 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 4_189_252_792_000_019_170,
+        variant: 0,
         invariant: "only the group's own instances are ordered",
         cause: "An unrelated server takes the address of an instance 50 ms after that has joined, before the leader has recorded its paths",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_056_926_329_000_003_856,
+        variant: 0,
         invariant: "80 s after the last fault: shard-1: A0 is no primary",
         cause: "A switchover begins 0.1 s after the nodes were restored, before any replica vouches. The primary restarts after it has \
             stepped down, from files that show no position. No write is lost, and status names the command",
@@ -148,6 +168,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &redis_clusters::SIMULATOR,
         seed: 2_655_263_809_000_000_120,
+        variant: 0,
         invariant: "a primary loses a slot with keys",
         cause: "The source of a slot dies before it hears of the new owner, and returns as a replica 0.1 s before the whole cluster restarts \
             at new addresses. It then wins an election with its outdated slots",
@@ -155,6 +176,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 1_014_201_016_000_004_414,
+        variant: 0,
         invariant: "a split loses no write",
         cause: "An instance of another group takes the dead primary's address, and is promoted there 0.6 s after the failover. One proxy \
             has not restarted yet, and still sends the first group's keys to that address",
@@ -162,6 +184,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 844_346_117_000_006_281,
+        variant: 0,
         invariant: "confirmed writes survive: A0 has the confirmed",
         cause: "Both instances of a group without persistence crash. The primary returns empty, and is accepted while the replica loads the \
             file of its last full resync. The loss is reported",
@@ -169,6 +192,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 844_346_117_000_015_217,
+        variant: 0,
         invariant: "65 s after the last fault: A0 has Minimum",
         cause: "With a setting of 2, the primary restarts empty, one replica copies it, and another restarts from files that show no \
             position. No write is lost, and status names the command",
@@ -176,6 +200,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 844_346_117_000_016_041,
+        variant: 0,
         invariant: "confirmed writes survive: A4 lacks",
         cause: "On Redis 6, the primary restarts without keys, and two replicas copy it before they are disconnected. They confirm a write \
             that leaves no key, so they look emptied, and a replica of the earlier process is promoted",
@@ -183,6 +208,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 3_471_317_869_000_002_489,
+        variant: 0,
         invariant: "65 s after the last fault: shard-1: A1 does not follow A0",
         cause: "All instances restart from files that show no position, and clients empty the primary's queue before the replicas are \
             attached. No INFO shows a key again, so the replicas seem to have the only ones",
@@ -190,6 +216,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &full::SIMULATOR,
         seed: 924_632_230_000_000_035,
+        variant: 0,
         invariant: "the last copy is not overwritten",
         cause: "The primary restarts empty while the nodes are down. Clients write to it, and empty it again. A replica that an operator has \
             promoted meanwhile still has one of those keys, and is pointed at it. The loss is reported",
@@ -197,6 +224,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_008_436,
+        variant: 0,
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored while a failover has disconnected the replicas, from a backup that is several switches old. The \
             group waits for an operator",
@@ -204,6 +232,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_008_717,
+        variant: 0,
         invariant: "60 s after the last fault: shard-1: A2 is no primary",
         cause: "A member that was given up returns while the nodes are down, and the primary crashes. It may have attached and confirmed \
             writes, for all that the next leader knows, so the group waits for an operator",
@@ -211,6 +240,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_011_209,
+        variant: 0,
         invariant: "60 s after the last fault: shard-1: A0 is not at",
         cause: "All instances restart empty at each other's addresses, and the primary then moves again, to other paths. Its host name is \
             not followed to a server with other files, and no replica was in sync with the group",
@@ -218,6 +248,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_019_813,
+        variant: 0,
         invariant: "confirmed writes survive: A2 lacks",
         cause: "The nodes are restored from a backup that is two failovers old. Its primary has restarted since, and was promoted again. \
             That looks like a restart from a snapshot of the fenced master in between, which has more bytes and replaces it",
@@ -225,6 +256,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_477,
+        variant: 0,
         invariant: "one primary takes writes",
         cause: "The nodes are restored from a backup that lacks the last switch. The former primary then restarts under cfgserver run as a \
             master, and two replicas that were never repointed attach to it. That counts as proof that it was not replaced",
@@ -233,7 +265,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
 
 impl ExpectedFailure {
     pub(crate) fn check(&self) -> Result<(), String> {
-        match (self.simulator.run)(self.seed, Story::default()).result {
+        match (self.simulator.run)(self.seed, Story::default().in_variant(self.variant)).result {
             Err(found) if found.starts_with(self.invariant) => Ok(()),
             found => Err(format!("expected a failure ({}), and found {found:?}", self.cause)),
         }

@@ -207,6 +207,7 @@ fn command_name(command: &Command) -> &'static str {
         Command::OpenFailover { kind, .. } => match kind {
             FailoverKind::Automatic => "commit: open, automatic",
             FailoverKind::Operator => "commit: open, operator",
+            FailoverKind::Exited => "commit: open, exited",
             FailoverKind::Emptied => "commit: open, emptied",
             FailoverKind::Coordinated => "commit: open, coordinated",
         },

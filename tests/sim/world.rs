@@ -55,6 +55,9 @@ impl Simulation {
             }
         };
         world.begin();
+        if world.core.story.variant > 0 {
+            world.core.chance = Chance::new(Chance::new(seed).next() ^ Chance::new(world.core.story.variant).next());
+        }
         world
     }
 

@@ -134,7 +134,10 @@ pub(super) struct LocalNode {
 /// Returns `None` if its configuration cannot be read.
 pub(super) fn local_node() -> Option<LocalNode> {
     let path = Path::new(PACKAGE_FOLDER).join("node.toml");
-    let layer = Layer::from_toml(&fs::read(&path).ok()?, &path).ok()?;
+    node_of(Layer::from_toml(&fs::read(&path).ok()?, &path).ok()?)
+}
+
+fn node_of(layer: Layer) -> Option<LocalNode> {
     let (listen, peers, join) = (layer.listen.or(layer.tls_listen), layer.peers, layer.join);
     let tls = layer.listen.is_none().then(|| ClientFile {
         tls: true,
@@ -177,6 +180,28 @@ mod tests {
         );
         let other = "\u{feff}Nodes = \"a, b:1\"\r\nUSER = 'ops'\r\npassword_file = \"/home/a/secret\"\r\ntls = \"Yes\"";
         assert_eq!(parse(other).unwrap(), file);
+    }
+
+    #[test]
+    fn the_local_node_needs_tls_only_without_a_plain_port() {
+        let node =
+            |text: &str| node_of(Layer::from_toml(text.as_bytes(), Path::new("/etc/node.toml")).unwrap()).unwrap();
+        let tls = "tls-listen = \"0.0.0.0:26380\"\ntls-cert-file = \"/a.crt\"\ntls-key-file = \"/a.key\"\n";
+        let only_tls = node(&format!("{tls}tls-ca-cert-file = \"/ca.crt\""));
+        assert_eq!(only_tls.address.to_string(), "127.0.0.1:26380");
+        let expected = ClientFile {
+            tls: true,
+            tls_ca_cert_file: Some("/ca.crt".into()),
+            tls_cert_file: Some("/a.crt".into()),
+            tls_key_file: Some("/a.key".into()),
+            ..ClientFile::default()
+        };
+        assert_eq!(only_tls.tls, Some(expected));
+        let both = node(&format!("{tls}listen = \"10.0.0.1:26379\""));
+        assert_eq!(
+            (both.address.to_string(), both.tls),
+            ("10.0.0.1:26379".to_owned(), None)
+        );
     }
 
     #[test]

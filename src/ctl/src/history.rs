@@ -11,6 +11,8 @@ use cfgserver_model::Revision;
 use cfgserver_model::resp::Reply;
 use clap::Args;
 
+use crate::status::say_wrapped;
+
 pub const HELP: &str = "\
 Examples:
   cfgserver history                       # recent changes, newest last
@@ -46,7 +48,8 @@ pub fn run(options: &HistoryOptions, nodes: &ClusterClient) -> anyhow::Result<u8
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match block_on(nodes.query(&words))? {
         Ok(reply) => {
-            say_sanitized(&text(&reply)?);
+            let print = if options.json { say_sanitized } else { say_wrapped };
+            print(&text(&reply)?);
             Ok(EXIT_OK)
         }
         Err(refusal) => Ok(nodes.report_refusal(&refusal)),

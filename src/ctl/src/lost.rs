@@ -21,6 +21,8 @@ use clap::Args;
 use keys::{keys, lines, without_expired};
 use serde_json::Value;
 
+use crate::status::say_wrapped;
+
 const JOINED_TIMEOUT: Duration = Duration::from_secs(1);
 const JOINED_WARNING: &str = "do not replay writes lost in a failover into a joined pool: those that reached the other region \
     have already been restored, so counters would be incremented twice";
@@ -105,7 +107,7 @@ fn outdated_line(lost: &SupersededWrites) -> String {
 fn say_outdated(all: &[SupersededWrites]) -> u8 {
     for lost in all {
         let (date, time) = lost.at.date_and_time();
-        say_sanitized(&format!("{date} {time}  {}: {}\n", lost.group, outdated_line(lost)));
+        say_wrapped(&format!("{date} {time}  {}: {}\n", lost.group, outdated_line(lost)));
     }
     EXIT_OK
 }
@@ -175,9 +177,7 @@ async fn json(
 
 async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8> {
     if reports.is_empty() {
-        say_sanitized(
-            "No lost writes are known. Writes that only an old primary had are detected when it comes back.\n",
-        );
+        say_wrapped("No lost writes are known. Writes that only an old primary had are detected when it comes back.\n");
     }
     let mut code = EXIT_OK;
     for report in reports {
@@ -195,7 +195,7 @@ async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -
             true => instance,
             false => format!("{instance} -> {primary}"),
         };
-        say_sanitized(&format!(
+        say_wrapped(&format!(
             "{date} {time}  {group}: {instances}: {}{saved_on}{kept}\n",
             loss(report)
         ));

@@ -22,6 +22,7 @@ pub use group::show_group;
 pub(super) use names::is_at;
 pub use run::run;
 pub use screen::Screen;
+pub(crate) use screen::say_wrapped;
 pub use show::show;
 
 pub const HELP: &str = "\

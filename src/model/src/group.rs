@@ -247,6 +247,9 @@ pub struct Failover {
     /// What must hold for confirmed writes, if the group has `confirming-replicas`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub check: DurabilityCheck,
+    /// For how long the old primary is known to have taken writes that the candidate lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gap_ms: Option<DurationMs>,
 }
 
 /// The second replica promoted by a failover that splits a group.
@@ -268,9 +271,16 @@ pub enum FailoverKind {
     Emptied,
     /// `SENTINEL FAILOVER` with COORDINATED: no acknowledged write is lost, or nothing changes.
     Coordinated,
+    /// `cfgserver run` reported that the primary's process has ended, and a replica has more than its files.
+    Exited,
 }
 
 impl FailoverKind {
+    /// Whether the failover was requested, by an operator or by `cfgserver run`, rather than decided from the nodes' observations.
+    pub fn is_requested(self) -> bool {
+        self.is_planned() || self == Self::Exited
+    }
+
     /// Whether an operator started the failover.
     pub fn is_planned(self) -> bool {
         matches!(self, Self::Operator | Self::Coordinated)

@@ -16,7 +16,7 @@ pub struct FailoverOptions {
     /// ALLOW-OLD-DATA: accept a replica with stale or no data; with TO, any reachable member.
     pub allow_old_data: bool,
     /// For a failover on behalf of `cfgserver run`: what it has to show about confirmed writes, although it accepts old data.
-    pub check: Option<DurabilityCheck>,
+    pub after_exit: Option<DurabilityCheck>,
 }
 
 /// Returns the group that a command switches from mode `observe` to `manage`. Returns `None` if the

@@ -121,10 +121,12 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             candidate,
             run_id,
             check,
+            gap_ms,
         } => {
             let opening = failover::FailoverOpening {
                 kind: *kind,
                 check: *check,
+                gap_ms: *gap_ms,
                 outage: failover::NewOutage {
                     votes: *votes,
                     silent_ms: *silent_ms,
@@ -145,6 +147,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             let opening = failover::FailoverOpening {
                 kind: FailoverKind::Coordinated,
                 check: DurabilityCheck::default(),
+                gap_ms: None,
                 outage: failover::NewOutage::default(),
                 candidate: *candidate,
                 run_id,

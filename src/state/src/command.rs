@@ -95,7 +95,7 @@ impl Entry {
 /// | 6 | the fields and rules of [`CLUSTER_REPAIRS_LEVEL`](crate::CLUSTER_REPAIRS_LEVEL) |
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](cfgserver_model::Switch::to_run_id), [`LostWrites::run_id`](cfgserver_model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
 /// | 7 | [`StateHeader::protected`](crate::StateHeader::protected) |
-/// | 8 | [`Member::files`] |
+/// | 8 | [`Member::files`], [`FailoverKind::Exited`], [`Failover::gap_ms`](cfgserver_model::Failover::gap_ms) |
 /// | 9 | `confirming-replicas`, [`Command::Durability`] |
 pub const LEVEL: u32 = 9;
 /// Feature level from which nodes record the files of members, and the leader tells `cfgserver run` in which role to start.
@@ -199,6 +199,9 @@ pub enum Command {
         /// Differs from its default only for a group with `confirming-replicas`.
         #[serde(default, skip_serializing_if = "is_default")]
         check: DurabilityCheck,
+        /// For how long the primary is known to have taken writes that the candidate lacks.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        gap_ms: Option<DurationMs>,
     },
     /// Second commit of a failover: the candidate was observed as master, with the committed run
     /// id.

@@ -83,6 +83,7 @@ pub(super) struct FailoverOpening<'a> {
     pub(super) run_id: &'a RunId,
     pub(super) twin: Option<&'a SplitCandidate>,
     pub(super) check: DurabilityCheck,
+    pub(super) gap_ms: Option<DurationMs>,
 }
 
 pub(super) fn open(
@@ -92,7 +93,7 @@ pub(super) fn open(
 ) -> Result<(), Rejection> {
     let may_open = match group.config.unmanaged_reason(change.now()) {
         Some(UnmanagedReason::Observed) => false,
-        Some(UnmanagedReason::FailoverOff(_)) => opening.kind.is_planned(),
+        Some(UnmanagedReason::FailoverOff(_)) => opening.kind.is_requested(),
         None => true,
     };
     if !may_open {
@@ -102,7 +103,7 @@ pub(super) fn open(
     let may_reinstate = match opening.kind {
         FailoverKind::Automatic => true,
         FailoverKind::Operator => change.level() >= EVIDENCE_LEVEL,
-        FailoverKind::Emptied | FailoverKind::Coordinated => false,
+        FailoverKind::Emptied | FailoverKind::Coordinated | FailoverKind::Exited => false,
     };
     check_candidate(&group, may_reinstate, opening.candidate, opening.run_id)?;
     if let Some(twin) = opening.twin {
@@ -117,7 +118,7 @@ pub(super) fn open(
     group.epoch += 1;
     let candidate = opening.candidate;
     group.failover = Some(Failover {
-        by: change.author(),
+        by: change.author().filter(|_| opening.kind != FailoverKind::Exited),
         epoch: group.epoch,
         kind: opening.kind,
         candidate,
@@ -127,6 +128,7 @@ pub(super) fn open(
         opened_at: change.now(),
         twin: opening.twin.cloned(),
         check: opening.check,
+        gap_ms: opening.gap_ms,
         stage: FailoverStage::Promote,
     });
     change.emit(group.id, EventKind::NewEpoch(group.epoch));

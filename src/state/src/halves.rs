@@ -147,6 +147,7 @@ pub(super) fn take_back(
             DurabilityCheck::default()
         },
         kind: FailoverKind::Operator,
+        gap_ms: None,
         outage: failover::NewOutage::default(),
         candidate: address,
         run_id,

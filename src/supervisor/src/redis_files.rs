@@ -72,6 +72,23 @@ impl RedisCommand {
         Ok(Some(snapshot))
     }
 
+    /// Gives a snapshot that a resync would overwrite a second name, and returns that. Does nothing if Redis has run here as a replica or
+    /// with an append-only file, because then no operator has put the snapshot here. Blocks.
+    pub(crate) fn keep_snapshot(&self) -> anyhow::Result<Option<PathBuf>> {
+        let snapshot = self.snapshot();
+        let mut kept = snapshot.clone();
+        kept.as_mut_os_string().push(".kept");
+        let is_foreign = self.source.is_none() && self.append_only_files().is_empty() && self.saved_ms().is_some();
+        if !is_foreign || kept.exists() {
+            return Ok(None);
+        }
+        // Redis replaces a snapshot by renaming, so a link keeps the content.
+        fs::hard_link(&snapshot, &kept)
+            .or_else(|_| fs::copy(&snapshot, &kept).map(drop))
+            .with_context(|| format!("cannot keep {} as {}", snapshot.display(), kept.display()))?;
+        Ok(Some(kept))
+    }
+
     /// Removes the append-only files if they are only the copy of the snapshot. After a damaged snapshot, Redis would otherwise ignore a
     /// good one in its place. Blocks.
     pub(crate) fn discard_snapshot_copy(&self) -> io::Result<()> {

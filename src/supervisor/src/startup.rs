@@ -8,12 +8,13 @@ use anyhow::bail;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, StartReport, StartRole};
 use tokio::sync::{Mutex, MutexGuard};
+use tracing::warn;
 
 use crate::group::{Group, Member, identify};
 use crate::health::Health;
 use crate::instance::{Instance, is_auth_error};
 use crate::nodes::Nodes;
-use crate::{RunConfig, sleep_ms};
+use crate::{LOG, RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 200;
 
@@ -88,6 +89,15 @@ impl Startup<'_, '_> {
             Some(role) => role,
             None => self.decide_alone(&me, &group).await?,
         };
+        if !matches!(role, Role::Primary { .. }) && !group.members().any(|member| member.is(&me)) {
+            let files = self.config.redis.clone();
+            if let Some(kept) = tokio::task::spawn_blocking(move || files.keep_snapshot()).await?? {
+                warn!(
+                    target: LOG, kept = %kept.display(),
+                    "this new replica has a snapshot, which the primary's data will replace: restore the kept file on the primary, or delete it"
+                );
+            }
+        }
         Ok((me, role))
     }
 

@@ -103,7 +103,7 @@ impl Histories {
             Command::Monitor { .. } | Command::Configure { .. } | Command::Remove { .. } | Command::Set { .. }
         );
         let failover = match command {
-            Command::OpenFailover { group, kind, .. } if kind.is_planned() => before.group(*group),
+            Command::OpenFailover { group, kind, .. } if kind.is_requested() => before.group(*group),
             _ => None,
         };
         let by_plan = |group: &cfgserver_model::Group| self.planned.contains(&(group.id, group.version, term));

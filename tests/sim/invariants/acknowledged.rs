@@ -87,7 +87,7 @@ impl Invariant for Acknowledged {
 }
 
 fn of_operator(command: &Command) -> bool {
-    let asked = |kind: &FailoverKind| kind.is_planned();
+    let asked = |kind: &FailoverKind| kind.is_requested();
     match command {
         Command::Monitor { .. }
         | Command::Configure { .. }

@@ -113,7 +113,7 @@ impl Fenced {
         let (Some(candidate), Some(old)) = (fleet.at(failover.candidate), fleet.at(failover.old_primary)) else {
             return Ok(());
         };
-        let by_operator = *kind == FailoverKind::Operator;
+        let by_operator = matches!(kind, FailoverKind::Operator | FailoverKind::Exited);
         let limit_ms = if by_operator { PLANNED_MS } else { OUTAGE_MS };
         let server = &fleet.servers[old];
         let itself = failover.old_run_id.as_ref() == Some(&server.run_id()) && server.is_primary();

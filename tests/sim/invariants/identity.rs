@@ -1,10 +1,9 @@
 //! The manual's proofs that a process is not the member at its address, judged by the world. Shared by the rules that demand that an
 //! unrelated server is left alone, and that a member is repaired.
 
-use cfgserver_failover::planner::has_the_only_keys;
 use cfgserver_model::{Address, Group};
 
-use super::{Scene, leader};
+use super::Scene;
 use crate::redis::{Files, Index, Replica, Server};
 
 /// Whether an instance shows the replication id of another group's primary. The two halves of a split have the same home.
@@ -42,15 +41,10 @@ pub(super) fn shows_other_files(server: &Server) -> bool {
 }
 
 /// Whether `status` asks an operator to look at a member. This is a condition of an exemption, never its cause.
-pub(super) fn is_reported(scene: &dyn Scene, group: &Group, address: Address) -> bool {
-    let has_only_keys = |node| {
-        let seen = group
-            .members
-            .keys()
-            .filter_map(|address| Some((*address, scene.sighting(node, group.id, *address)?)));
-        has_the_only_keys(group, &seen.collect(), address)
-    };
-    let member = group.members.get(&address);
-    member.is_some_and(|member| member.quarantine.is_some() || member.promoted)
-        || leader(scene).is_some_and(has_only_keys)
+pub(super) fn is_reported(scene: &dyn Scene, address: Address) -> bool {
+    let address = address.to_string();
+    scene.findings().iter().any(|finding| {
+        ["quarantined", "promoted-elsewhere", "only-keys"].contains(&finding.kind.as_str())
+            && finding.names.contains(&address)
+    })
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cfgserver_api::status::Finding;
 use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Address, Group, GroupId, InstanceInfo, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
@@ -57,6 +58,11 @@ pub(crate) trait Scene {
     /// What the leader's `status` says against a group; empty for nothing.
     fn complaint(&self, _group: &Group) -> Option<String> {
         None
+    }
+
+    /// The problems and notes of `cfgserver status` on the leader.
+    fn findings(&self) -> Vec<Finding> {
+        Vec::new()
     }
 
     /// Planned work that is left to do, as the leader shows it.

@@ -199,7 +199,7 @@ impl Well {
             server.is_primary() && (server.promoted_by_hand || forgets_role || is_late)
         };
         let is_promoted_abroad =
-            |server: &Server| is_abroad(server) && may_be_promoted(server) && is_reported(scene, group, server.address);
+            |server: &Server| is_abroad(server) && may_be_promoted(server) && is_reported(scene, server.address);
         let followed = server.follows.and_then(|source| scene.server_at(source));
         let is_promoted_abroad = is_promoted_abroad(server) || followed.is_some_and(is_promoted_abroad);
         let stays_empty = fleet.keys(primary) == 0
@@ -213,7 +213,7 @@ impl Well {
             || self.is_unseen(group, address, server)
             || is_linked_to_outsider(scene, group, who)
             || shows_other_files(server);
-        let is_shown = (seems_unrelated || has_only_keys) && is_reported(scene, group, address);
+        let is_shown = (seems_unrelated || has_only_keys) && is_reported(scene, address);
         Exemption::OperatorsCase.applies(scene, is_promoted_abroad || is_shown)
     }
 }

@@ -35,6 +35,10 @@ struct Options {
     new: Option<u32>,
     #[arg(long, group = "job")]
     long: bool,
+    #[arg(long, requires = "seed", conflicts_with = "twice", default_value_t)]
+    variant: u64,
+    #[arg(long, requires = "seed", conflicts_with_all = ["twice", "variant"])]
+    variants: Option<u64>,
     #[arg(long)]
     seconds: Option<u64>,
     #[arg(long)]
@@ -107,10 +111,20 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn replay(simulator: &Simulator, seed: u64, options: &Options) -> Result<(), String> {
+    if let Some(count) = options.variants {
+        let fault = |variant| (simulator.run)(seed, Story::default().in_variant(variant)).result.err();
+        let failed = (1..=count).filter_map(|variant| Some(format!("--variant {variant}: {}", fault(variant)?)));
+        let failed = Vec::from_iter(failed);
+        return if failed.is_empty() {
+            Ok(())
+        } else {
+            Err(failed.join("\n"))
+        };
+    }
     let run = if options.twice {
         simulator.run_and_replay(seed)
     } else {
-        (simulator.run)(seed, Story::kept())
+        (simulator.run)(seed, Story::kept().in_variant(options.variant))
     };
     run.story.iter().for_each(|line| println!("{line}"));
     run.result

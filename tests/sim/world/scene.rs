@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_api::status::{GroupStatus, StatusInput};
+use cfgserver_api::status::{Finding, FleetStatus, GroupStatus, StatusInput};
 use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Address, Group, GroupId, Instant, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
@@ -24,6 +24,19 @@ pub(super) struct Stage<'a> {
 impl Stage<'_> {
     fn at(&self, id: NodeId) -> &Node {
         &self.nodes[id as usize - 1]
+    }
+
+    /// Builds a status document on the leader, as `cfgserver status` would.
+    fn read_status<T>(&self, build: impl FnOnce(&StatusInput<'_>) -> T) -> Option<T> {
+        let leader = self.nodes.iter().find(|node| node.running && node.view.is_leader)?;
+        Some(build(&StatusInput {
+            state: &leader.state,
+            sightings: &leader.seen,
+            node: &leader.status,
+            now: Instant(self.core.now),
+            times: leader.times(self.core),
+            shows_user_names: false,
+        }))
     }
 }
 
@@ -119,18 +132,14 @@ impl Scene for Stage<'_> {
     }
 
     fn complaint(&self, group: &Group) -> Option<String> {
-        let leader = self.nodes.iter().find(|node| node.running && node.view.is_leader)?;
-        let input = StatusInput {
-            state: &leader.state,
-            sightings: &leader.seen,
-            node: &leader.status,
-            now: Instant(self.core.now),
-            times: leader.times(self.core),
-            shows_user_names: false,
-        };
-        let status = GroupStatus::new(&input, group);
+        let status = self.read_status(|input| GroupStatus::new(input, group))?;
         let degraded = status.confirmed_writes.map(|confirmed| confirmed.degraded);
         Some(status.condition.reason + &degraded.unwrap_or_default())
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let status = self.read_status(FleetStatus::new).unwrap_or_default();
+        [status.problems, status.notes].concat()
     }
 
     fn planned_work(&self) -> Option<PlannedStatus> {

@@ -30,7 +30,7 @@ pub(super) struct ServerGroups {
     unnamed: BTreeMap<usize, String>,
     /// Servers in `shared` that `[groups]` maps by bare server name, without the pool.
     pub(super) mapped: BTreeSet<usize>,
-    /// Servers in `shared` that keep their address until the members of the group are known.
+    /// Servers that keep their address for now, such as those in `shared` until the members of the group are known.
     pub(super) undecided: BTreeSet<usize>,
     /// Servers whose group and address come from a cluster pool, even before the group is looked up.
     pub(super) in_topology: BTreeSet<usize>,
@@ -297,6 +297,8 @@ pub(super) enum RunningRing {
     /// The ring does not follow a pool of the cluster.
     Fixed,
     Of(Arc<TrackedTopology>),
+    /// The proxy cannot load the newest one. It keeps following failovers until a split gives some of its keys to a new group.
+    Stuck(Arc<TrackedTopology>),
     /// The process has yet to restart with a newer one.
     Replaced,
 }
@@ -308,6 +310,10 @@ impl RunningRing {
             Self::Fixed => true,
             Self::Of(known) => table.pools.get(&known.pool).is_none_or(|newest| {
                 !newest.has_moved_since(known) || makes_same_file(ProxyKind::Nutcracker, known, newest)
+            }),
+            Self::Stuck(known) => table.pools.get(&known.pool).is_none_or(|newest| {
+                let (had, has) = (known.groups(), newest.groups());
+                !(newest.has_moved_since(known) && had.is_subset(&has) && had != has)
             }),
             Self::Replaced => false,
         }

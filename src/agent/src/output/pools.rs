@@ -197,7 +197,8 @@ impl TrackedPools {
         self.check_parts(newest).map_err(TopologyBlocker::Fault)?;
         // Reject a topology that cannot be rendered: once adopted, it would block address changes too.
         let shapes = BTreeMap::from([(pool.to_owned(), newest.ring_spec())]);
-        source.with_rings(&shapes).map_err(|error| fault(&error))?;
+        let shaped = source.with_rings(&shapes).map_err(|error| fault(&error))?;
+        shaped.nested().map_err(|error| fault(&error))?;
         let stays = || {
             file.with_rings(&shapes)
                 .is_ok_and(|reshaped| reshaped.text() == file.text())
@@ -224,14 +225,14 @@ impl TrackedPools {
         Ok(())
     }
 
-    /// Returns the ring that the proxy's process has for a pool. A pool that cannot adopt the newest topology keeps following its
-    /// groups with the ring that it has.
+    /// Returns the ring that the proxy's process has for a pool.
     pub(super) fn running_ring(&self, pool: &str) -> RunningRing {
         let is_stuck = self.status.get(pool).is_some_and(|status| status.fault.is_some());
         match self.saved.pools.get(pool) {
             Some(_) if self.replaced.contains(pool) => RunningRing::Replaced,
-            Some(known) if !is_stuck => RunningRing::Of(known.clone().into()),
-            _ => RunningRing::Fixed,
+            Some(known) if is_stuck => RunningRing::Stuck(known.clone().into()),
+            Some(known) => RunningRing::Of(known.clone().into()),
+            None => RunningRing::Fixed,
         }
     }
 

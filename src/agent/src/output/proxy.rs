@@ -9,6 +9,7 @@ mod observed;
 mod restart;
 mod template;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -36,7 +37,7 @@ use super::found::{DiscoveredGroups, discovery_candidates};
 use super::hosts::BackgroundResolver;
 use super::liveness::Liveness;
 use super::members::MemberHistory;
-use super::plan::{CurrentServers, OutputPlan, ReadSpread, ServerGroups, full_name, plan};
+use super::plan::{CurrentServers, OutputPlan, ReadSpread, RunningRing, ServerGroups, full_name, plan};
 use super::pools::TrackedPools;
 use super::process::ProxyProcess;
 use super::requests::RequestRates;
@@ -524,8 +525,23 @@ impl ManagedProxy {
             proxy_id: format!("{host} {}", self.template.listen().unwrap_or_default()),
             uses_names: self.uses_names(),
         };
-        let planned = plan(&self.template, self.proxy.kind, &self.groups, present, table, &spread);
+        let groups = self.groups_that_may_move(table);
+        let planned = plan(&self.template, self.proxy.kind, &groups, present, table, &spread);
         planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))
+    }
+
+    /// *An address moves only with its ring*: the servers of a pool that cannot load the ring of a split keep their addresses.
+    fn groups_that_may_move(&self, table: &RoutingTable) -> Cow<'_, ServerGroups> {
+        let mut groups = Cow::Borrowed(&self.groups);
+        for pool in self.template.pools() {
+            let ring = self.pools.running_ring(pool);
+            if matches!(ring, RunningRing::Stuck(_)) && !ring.fits(table) {
+                let servers = self.template.servers().iter().enumerate();
+                let held = servers.filter(|(_, server)| server.pool == pool);
+                groups.to_mut().undecided.extend(held.map(|(index, _)| index));
+            }
+        }
+        groups
     }
 
     /// Reads the proxy's current config; `None` if it is missing or invalid.

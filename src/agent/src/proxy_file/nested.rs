@@ -61,7 +61,7 @@ impl Template {
     }
 
     /// Returns the text as the proxy must read it, with a nested pool for each split server.
-    pub(super) fn nested(&self) -> Result<Cow<'_, str>, TemplateError> {
+    pub(crate) fn nested(&self) -> Result<Cow<'_, str>, TemplateError> {
         let (mut edits, mut pools) = (Vec::new(), Vec::new());
         for place in &self.scan.pools {
             let editor = PoolEditor::new(self, place);

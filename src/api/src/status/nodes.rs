@@ -133,6 +133,15 @@ pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding
         };
         notes.push(note("node-away", "drain", text, &[]));
     }
+    let voters = sources
+        .state
+        .nodes()
+        .values()
+        .filter(|node| node.role == NodeRole::Voter);
+    if voters.count() == 2 {
+        let text = "two nodes cannot fail over while either is down. Add a third: cfgserver node add HOST".to_owned();
+        notes.push(note("two-nodes", "note", text, &[]));
+    }
     notes.extend(versions(nodes));
     notes.extend(certificates::of_node(sources, certificates::SOON));
     if let Some(since) = sources.node.stalled_since {

@@ -6,6 +6,8 @@
 use std::cell::Cell;
 use std::io::IsTerminal;
 
+use cfgserver_client::terminal::{say, say_sanitized};
+
 /// The space between two columns of a table.
 pub(super) const GAP: &str = "  ";
 /// The narrowest column in which text is wrapped.
@@ -116,6 +118,20 @@ impl Screen {
         }
         let page: String = text.split_inclusive('\n').take(rows - 1).collect();
         format!("{page}and {} more lines\n", lines - (rows - 1))
+    }
+}
+
+/// Prints lines of prose, wrapped if they go to a terminal.
+pub(crate) fn say_wrapped(text: &str) {
+    match Screen::of_stdout() {
+        Some(screen) => {
+            let plain = Screen {
+                has_colour: false,
+                ..screen
+            };
+            say(&plain.render(|| text.to_owned()));
+        }
+        None => say_sanitized(text),
     }
 }
 

@@ -9,6 +9,7 @@ use cfgserver_protocol::FailoverOptions;
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::candidates::selection::{SelectionPurpose, check_candidate, select};
+use crate::planner::data::age;
 use crate::planner::durability::witnesses;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::accept_as_candidate;
@@ -90,11 +91,14 @@ pub fn plan_manual_failover(
         }));
         return Ok(actions);
     }
+    let builder = PlanBuilder::new(input, memory, now);
     actions.push(Action::Propose(Command::OpenFailover {
         group: input.group.id,
         on: input.group.version,
         kind: if options.coordinated {
             FailoverKind::Coordinated
+        } else if options.after_exit.is_some() {
+            FailoverKind::Exited
         } else if as_automatic {
             FailoverKind::Automatic
         } else {
@@ -105,8 +109,9 @@ pub fn plan_manual_failover(
         candidate,
         run_id,
         check: options
-            .check
-            .unwrap_or_else(|| witnesses::check_for(&PlanBuilder::new(input, memory, now), purpose(input, options))),
+            .after_exit
+            .unwrap_or_else(|| witnesses::check_for(&builder, purpose(input, options))),
+        gap_ms: age::accepted_gap_ms(&builder, candidate),
     }));
     Ok(actions)
 }

@@ -12,8 +12,8 @@ use cfgserver_protocol::FailoverOptions;
 use crate::planner::candidates::home;
 use crate::planner::data::age::{self, Gap};
 use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
-use crate::planner::durability::fencing;
 use crate::planner::durability::witnesses::{self, Unconfirmed};
+use crate::planner::durability::{fencing, restored};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::{Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
 
@@ -76,6 +76,8 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
             return wait(format!("the previous primary is still running at {}", group.primary));
         }
         let min_replicas = match group.active_durability() {
+            // Replicas that were never repointed would attach to it, so no number of them may be enough.
+            Some(_) if restored::writable_successor(&builder).is_some() => fencing::UNREACHABLE_MINIMUM,
             // A failover since the backup may have fenced this primary, so start it with the full minimum.
             Some(_) if group.unproven => group.config.confirming_replicas,
             record => record.map_or(0, |record| record.minimum),
@@ -89,7 +91,7 @@ fn fail_over(builder: &PlanBuilder<'_>, to: Address, purpose: SelectionPurpose) 
     StartStep::FailOver(FailoverOptions {
         to: Some(to),
         allow_old_data: true,
-        check: Some(witnesses::check_for(builder, purpose)),
+        after_exit: Some(witnesses::check_for(builder, purpose)),
         ..FailoverOptions::default()
     })
 }
@@ -229,8 +231,10 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
         .find(|to| is_newer(to) && home::check(builder, *to).is_ok())
     {
         // A link that was cut silently stays up for a minute, and the primary's files may have what a restarted replica had confirmed.
+        // After a restore, the record does not show who has confirmed what.
+        let is_doubtful = |why: &Unconfirmed| matches!(why, Unconfirmed::Restarted(_)) || builder.group.unproven;
         return Some(match witnesses::check(builder, DurabilityCheck::All, to) {
-            Err(why @ Unconfirmed::Restarted(_)) if !has_writes_after(builder, to, saved_at) => {
+            Err(why) if is_doubtful(&why) && !has_writes_after(builder, to, saved_at) => {
                 wait_for_promotion(builder, to, "may have newer data than this primary", why)
             }
             _ => fail_over(builder, to, purpose),

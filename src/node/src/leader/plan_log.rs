@@ -198,6 +198,7 @@ pub(super) fn plan(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
             FailoverKind::Operator => SelectionPurpose::Planned,
             FailoverKind::Coordinated => SelectionPurpose::Coordinated,
             FailoverKind::Automatic => SelectionPurpose::Outage,
+            FailoverKind::Exited => SelectionPurpose::Forced,
             // This selection cannot be repeated here: it uses INFO from after a time that only the planner knows.
             FailoverKind::Emptied => continue,
         };

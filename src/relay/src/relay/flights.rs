@@ -36,6 +36,17 @@ pub(super) enum WriteOrigin {
     },
 }
 
+impl WriteOrigin {
+    /// Returns the side whose client made the write. A lost write is saved under that side's group.
+    pub(super) fn side(self) -> RelaySide {
+        match self {
+            Self::Client => RelaySide::Follower,
+            Self::Relay { .. } | Self::FormerDecider => RelaySide::Decider,
+            Self::Stranded { side, .. } => side,
+        }
+    }
+}
+
 /// Why a key counts as expired on the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpiryEvidence {

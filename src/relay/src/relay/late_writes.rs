@@ -64,7 +64,7 @@ impl Relay {
     pub(super) fn send_late_write(&mut self, write: &WriteCommand, context: WriteContext) {
         let end = context.end;
         if write.is("RENAME") && self.has_newer(&write.args[2], context, |rivals| rivals.value) {
-            self.without(write, end, |_, _| true);
+            self.without(write, context, |_, _| true);
             return self.send_late_write(&WriteCommand::deletion(write.args[1].clone()), context);
         }
         if write.reach != WriteDependency::Own || defects::is_on(Mutation::OlderWriteWins) {
@@ -77,7 +77,7 @@ impl Relay {
             && self.fate(first, context) == Fate::Applied
             && self.has_newer(&first.key, context, |rivals| rivals.time);
         let is_dropped = |relay: &Self, touch: &KeyTouch| relay.fate(touch, context) == Fate::Dropped;
-        let mut rest = self.without(write, end, is_dropped);
+        let mut rest = self.without(write, context, is_dropped);
         for touch in &write.touches {
             let is_returned = matches!(context.origin, WriteOrigin::Relay { at_ms: 0, .. });
             let is_replaced = self.has_newer(&touch.key, context, |rivals| rivals.replaced);

@@ -260,13 +260,13 @@ impl Relay {
     /// Drops the parts of a write replayed by the relay for which a client has just made a newer
     /// write. Returns whether any part remains. `lost_keys` have lost a reset, on which the unit's following writes build.
     fn keep_unbeaten(&mut self, item: &mut OutgoingItem, lost_keys: &mut BTreeSet<Bytes>) -> bool {
-        let (write, at_ms, side) = match item {
-            OutgoingItem::Write(write, WriteOrigin::Relay { at_ms: at_ms @ 1.., .. }) => {
-                (write, *at_ms, RelaySide::Decider)
-            }
-            OutgoingItem::Write(write, WriteOrigin::Stranded { side, at_ms, .. }) => (write, *at_ms, *side),
-            _ => return true,
+        let OutgoingItem::Write(write, origin) = item else {
+            return true;
         };
+        let (WriteOrigin::Relay { at_ms: at_ms @ 1.., .. } | WriteOrigin::Stranded { at_ms, .. }) = *origin else {
+            return true;
+        };
+        let side = origin.side();
         let older = match side {
             RelaySide::Follower => self.before_stranded(side).max(self.echoed),
             RelaySide::Decider => self.echoed,

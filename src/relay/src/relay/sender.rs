@@ -161,7 +161,7 @@ impl Relay {
     pub(super) fn without(
         &mut self,
         write: &WriteCommand,
-        end: u64,
+        WriteContext { origin, end, .. }: WriteContext,
         is_lost: impl Fn(&Self, &KeyTouch) -> bool,
     ) -> Option<WriteCommand> {
         if !write.touches.iter().any(|touch| is_lost(self, touch)) {
@@ -172,7 +172,7 @@ impl Relay {
             .unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_lost(self, touch));
         lost.keys().for_each(|key| self.drop_write(key, end));
-        self.orders.push(RelayOrder::Save(RelaySide::Follower, lost.args));
+        self.orders.push(RelayOrder::Save(origin.side(), lost.args));
         rest
     }
 
@@ -321,7 +321,7 @@ impl Relay {
         if self.to_decider.push_write(write, expiry) {
             self.counts.forwarded[0] += 1;
         } else {
-            self.without(write, end, |_, _| true);
+            self.without(write, context, |_, _| true);
         }
     }
 

@@ -117,7 +117,7 @@ pub struct SwitchRecord {
     /// Number of replicas that were not reconfigured in time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub left_behind: u64,
-    /// The writes lost in the switch, known once the old primary is reachable again.
+    /// The writes lost in the switch. Until the old primary is reachable again, only the gap that the failover accepted is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Arc<LostWrites>>,
     /// Why the primary was not replaced.
@@ -152,7 +152,7 @@ named_enum! {
 impl From<FailoverKind> for SwitchKind {
     fn from(kind: FailoverKind) -> Self {
         match kind {
-            FailoverKind::Automatic => Self::Automatic,
+            FailoverKind::Automatic | FailoverKind::Exited => Self::Automatic,
             FailoverKind::Operator => Self::Planned,
             FailoverKind::Emptied => Self::Emptied,
             FailoverKind::Coordinated => Self::Coordinated,

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use cfgserver_model::text::format_duration;
 use cfgserver_model::{
-    AbortedFailover, Address, Event, EventKind, FailoverAbortReason, FailoverStage, Group, ReconfStep, RequestedBy,
-    Revision, Timestamp,
+    AbortedFailover, Address, Event, EventKind, Failover, FailoverAbortReason, FailoverStage, Group, LostWrites,
+    ReconfStep, RequestedBy, Revision, Switch, Timestamp, WriteLoss,
 };
 
 use super::{HistoryEvent, HistoryRecord, SwitchKind, SwitchRecord};
@@ -45,7 +46,28 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
         None if new.members.contains_key(&last.from) => SwitchKind::Adopted,
         None => SwitchKind::Readdressed,
     };
-    Some(with_phases(old, kind, Some(last.to), last.at))
+    let lost = old.failover.as_ref().and_then(|failover| accepted_gap(failover, last));
+    Some(SwitchRecord {
+        lost: lost.map(Arc::new),
+        ..with_phases(old, kind, Some(last.to), last.at)
+    })
+}
+
+/// Returns the report on the writes that a failover gave up. A report on the returned primary replaces it.
+fn accepted_gap(failover: &Failover, switch: &Switch) -> Option<LostWrites> {
+    let gap = format_duration(failover.gap_ms.filter(|_| failover.candidate == switch.to)?);
+    Some(LostWrites {
+        instance: failover.old_primary,
+        at: switch.at,
+        loss: WriteLoss::Unknown {
+            why: format!("the new primary had missed at least the last {gap}").into(),
+            bytes_max: None,
+        },
+        saved: None,
+        kept: None,
+        switch: Some(switch.revision),
+        run_id: None,
+    })
 }
 
 /// Returns the record for a failover that this entry aborted, or that could not be opened.

@@ -134,6 +134,7 @@ impl TestedState {
             candidate,
             run_id,
             check: Default::default(),
+            gap_ms: None,
         }
     }
 

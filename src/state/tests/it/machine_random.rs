@@ -121,6 +121,7 @@ impl Draft {
                     candidate,
                     run_id: run_id(self.port),
                     check: Default::default(),
+                    gap_ms: None,
                 }
             }
             10 | 11 => Command::CompletePromotion {

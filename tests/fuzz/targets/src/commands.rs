@@ -265,6 +265,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
                 candidate,
                 run_id,
                 check: Default::default(),
+                gap_ms: None,
             }
         }
         12 => {

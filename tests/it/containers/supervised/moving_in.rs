@@ -73,3 +73,20 @@ fn a_snapshot_is_restored_while_failover_is_off() {
     wait_until("both have the backup", FAILOVER, || is_restored(0) && is_restored(1));
     assert_eq!(pods.primary(), Some(0));
 }
+
+#[test]
+fn a_snapshot_on_a_new_replica_is_kept_although_the_primary_has_keys() {
+    let Some(mut pods) = Pods::running(1) else { return };
+    let mut client = pods.direct(0);
+    wait_until("the snapshot is saved", FAILOVER, || client.call(&["SAVE"]).is_ok());
+    let backup = fs::read(pods.folder(0).join("dump.rdb")).unwrap();
+    client.call(&["SET", "later", "1"]);
+    let new = pods.add();
+    pods.publish_names();
+    fs::write(pods.folder(new).join("dump.rdb"), &backup).unwrap();
+    pods.start(new);
+    pods.wait_ready();
+    assert_eq!(pods.direct(new).call(&["GET", "later"]).text(), "1");
+    assert_eq!(fs::read(pods.folder(new).join("dump.rdb.kept")).unwrap(), backup);
+    assert!(pods.log(new).contains("dump.rdb.kept"));
+}

@@ -542,6 +542,7 @@ impl TranscriptNode {
             candidate: address.parse().unwrap(),
             run_id: run_id(address),
             check: Default::default(),
+            gap_ms: None,
         });
     }
 

@@ -23,11 +23,12 @@ export function history(answer, now, of) {
 export const author = ({ operator, user, client, reason }) =>
   (operator || user || client || '') + (reason ? `: “${reason}”` : '');
 
-function switched({ group, kind, from, to, fault, 'outage-ms': outage, 'opened-ms': opened, 'promoted-ms': promoted }, of) {
+function switched(record, of) {
+  const { group, from, to, fault, 'outage-ms': outage, 'opened-ms': opened, 'promoted-ms': promoted } = record;
   const name = group !== of && [link('group', group), ': '];
-  if (fault) return [state('bad', 'not replaced'), ' ', name, `${address(from)}, ${kindOfSwitch(kind)}: ${fault}`];
+  if (fault) return [state('bad', 'not replaced'), ' ', name, `${address(from)}, ${kindOfSwitch(record)}: ${fault}`];
   const took = promoted !== undefined && `, within ${span(outage ?? (opened ?? 0) + promoted)}`;
-  return [name, `${address(from)} → ${to ? address(to) : ''} (${kindOfSwitch(kind)})`, took];
+  return [name, `${address(from)} → ${to ? address(to) : ''} (${kindOfSwitch(record)})`, took];
 }
 
 // Equal changes are one line; each new object has other values.
@@ -73,7 +74,9 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
   const to = switched.to ? address(switched.to) : 'a replica';
   // Without the whole outage, by the present setting.
   const waited = outage === undefined ? downAfter : Math.max(0, outage - (opened ?? 0) - (promoted ?? 0));
-  const silent = kind === 'automatic' ? waited : 0;
+  // A failover that `cfgserver run` reports needs no votes, so it has no outage to start from.
+  const hasExited = kind === 'automatic' && opened === undefined && promoted !== undefined;
+  const silent = kind === 'automatic' && !hasExited ? waited : 0;
   const whole = silent + (opened ?? 0) + (promoted ?? 0) + (followed ?? 0);
   let passed = 0;
   const steps = [];
@@ -83,7 +86,9 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
     passed += ms;
     steps.push(h('li', { class: level }, h('span', { class: 'number' }, moment(passed)), h('span', null, text), bar));
   };
-  if (kind === 'automatic') {
+  if (hasExited) {
+    step(0, `${from} exited, as cfgserver run reported`, 'bad');
+  } else if (kind === 'automatic') {
     step(0, `${from} stopped responding`, 'bad');
     step(silent, `marked down: quorum reached after ${span(silent)}`, 'bad');
   }
@@ -108,7 +113,7 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
         'li',
         { class: isGood ? 'good' : 'warn' },
         h('span', { class: 'number' }, ''),
-        h('span', null, `${address(lost.instance)} is back: ${lostWrites(lost.loss)}`),
+        h('span', null, `${address(lost.instance)}: ${lostWrites(lost.loss)}`),
       ),
     );
   }
@@ -117,7 +122,7 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
     'article',
     { key: revision },
     h('h3', null, time(at, now), ' ', result),
-    h('p', { class: 'dim' }, kindOfSwitch(kind), by && `, ${author(by)}`),
+    h('p', { class: 'dim' }, kindOfSwitch(switched), by && `, ${author(by)}`),
     h('ol', { class: 'timeline' }, steps),
   );
 }

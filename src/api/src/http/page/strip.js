@@ -4,7 +4,7 @@
 import { h, missing, room } from './elements.js';
 import { author } from './history.js';
 import { curve } from './load.js';
-import { ago, count, short, span } from './words.js';
+import { ago, count, short, span, wasSecondPrimary } from './words.js';
 
 const HOUR = 3_600_000;
 const RECORDS_MAX = 5_000;
@@ -61,7 +61,8 @@ function inWords(lane, records) {
   const switches = records.map((record) => record.what.switched ?? { group: record.what.changed.values[0].names[0] });
   const groups = new Set(switches.map(({ group }) => group));
   const subject = groups.size === 1 ? switches[0].group : count(groups.size, 'group');
-  if (switches.every(({ kind }) => kind === 'stray')) return `${subject} had a second primary`;
+  if (switches.every(wasSecondPrimary)) return `${subject} had a second primary`;
+  if (switches.every(({ kind }) => kind === 'stray')) return `${subject} may have lost writes`;
   const done = switches.filter(({ fault, kind }) => !fault && kind !== 'stray');
   if (done.length === 0) return `${subject} not ${lane === 0 ? 'failed over' : 'moved'}`;
   const longest = Math.max(...done.map((one) => one['outage-ms'] ?? one['promoted-ms'] ?? 0));

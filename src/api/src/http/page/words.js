@@ -7,12 +7,20 @@ const KIND = {
   coordinated: 'switchover without write loss',
   adopted: 'performed outside this cluster',
   readdressed: 'the primary has a new address',
-  stray: 'it was a second primary and is a replica again',
 };
 
 export const HEALTH = { ok: 'ok', 'one-copy': 'no healthy replica', 'no-primary': 'no primary', unknown: 'unknown' };
 
-export const kindOfSwitch = (kind) => KIND[kind] ?? kind;
+// Records of the kind `stray` report a loss without a switch. Only some of those instances were a second primary.
+export const wasSecondPrimary = ({ kind, from, to, lost }) =>
+  kind === 'stray' && address(from) !== address(to) && !lost?.loss.unknown?.why.startsWith('it was a replica with');
+
+export function kindOfSwitch(switched) {
+  const { kind, from, to } = switched;
+  if (kind !== 'stray') return KIND[kind] ?? kind;
+  if (wasSecondPrimary(switched)) return 'it was a second primary and is a replica again';
+  return address(from) === address(to) ? 'it stays the primary' : 'it resyncs from the primary';
+}
 
 // `7 writes to 5 keys were lost (924 bytes)`
 export function lostWrites({ counted, unknown }) {

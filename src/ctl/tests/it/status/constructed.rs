@@ -147,6 +147,12 @@ impl ConstructedFleet {
         fleet
     }
 
+    pub(super) fn keep_nodes(&mut self, count: usize) {
+        let kept = self.state.nodes().iter().take(count);
+        let nodes = kept.map(|(id, node)| (*id, node.clone())).collect();
+        self.done(Command::Nodes { nodes });
+    }
+
     pub(super) fn done(&mut self, command: Command) {
         self.done_before(0, command);
     }
@@ -268,6 +274,7 @@ impl ConstructedFleet {
                 candidate,
                 run_id: run_id(candidate),
                 check: Default::default(),
+                gap_ms: None,
             },
         );
     }

@@ -572,6 +572,15 @@ fn kinds_and_names(fleet: &ConstructedFleet) -> Vec<(String, Vec<String>)> {
 }
 
 #[test]
+fn two_voting_nodes_get_a_note() {
+    let has_note = |fleet: &ConstructedFleet| fleet.status().notes.iter().any(|note| note.kind == "two-nodes");
+    let mut fleet = fleet();
+    assert!(!has_note(&fleet));
+    fleet.keep_nodes(2);
+    assert!(has_note(&fleet));
+}
+
+#[test]
 fn unprotected_nodes_are_a_problem_only_beside_protected_ones() {
     let mut fleet = fleet();
     fleet.node.peers[0].protected = Some(false);

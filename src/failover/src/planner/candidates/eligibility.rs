@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, MissingKeys, Quarantine, Sighting, Timestamp};
+use cfgserver_model::{Address, DurationMs, MissingKeys, Quarantine, Sighting, Timestamp};
 
 use crate::planner::candidates::promotion_risk::{PromotionRisk, TooLittleMemory};
 use crate::planner::durability::witnesses::Unconfirmed;
@@ -64,6 +64,8 @@ pub enum Ineligible {
     Waiting {
         on: Address,
         until: Option<Timestamp>,
+        /// For how long the primary is known to have taken writes that the best replica lacks.
+        gap_ms: Option<DurationMs>,
         why: Arc<Ineligible>,
     },
     /// The replica may lack a write that `WAIT` has confirmed.

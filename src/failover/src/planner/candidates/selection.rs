@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::text::format_duration;
 use cfgserver_model::{
     Address, CollectMap, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict,
 };
@@ -127,12 +128,19 @@ impl Selection {
     /// Describes for operators when the wait ends.
     pub fn countdown(&self, now: Timestamp) -> Option<String> {
         let (on, until) = self.wait()?;
+        let gaps = self.ineligible.values().filter_map(|why| match why {
+            Ineligible::Waiting { gap_ms, .. } => *gap_ms,
+            _ => None,
+        });
+        let gap = gaps.min().map_or_else(String::new, |ms| {
+            format!(", as the best replica lacks {} of writes", format_duration(ms))
+        });
         Some(match until {
             Some(until) => {
                 let left_s = until.0.saturating_sub(now.0).div_ceil(1_000);
-                format!("in {left_s} s, unless {on} is back by then (accept-loss-after-milliseconds)")
+                format!("in {left_s} s, unless {on} is back by then{gap} (accept-loss-after-milliseconds)")
             }
-            None => format!("when {on} is back (accept-loss-after-milliseconds is never)"),
+            None => format!("when {on} is back{gap} (accept-loss-after-milliseconds is never)"),
         })
     }
 
@@ -241,7 +249,8 @@ fn waiting_reason(
     let why = data::objection(builder, purpose, replica)
         .map_or(Ineligible::Behind, |(_, why)| why)
         .into();
-    Ineligible::Waiting { on, until, why }
+    let gap_ms = age::known_gap_ms(builder, replica);
+    Ineligible::Waiting { on, until, gap_ms, why }
 }
 
 /// Corrects the grades of two replicas if the one with more of the same stream has the worse grade. Writes that it is known to lack, the

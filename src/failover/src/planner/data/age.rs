@@ -2,8 +2,9 @@
 //! file is as old as the moment when its member was last in sync or the primary. Every figure is a lower bound.
 
 use cfgserver_model::{
-    AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch,
+    Address, AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch,
 };
+use cfgserver_state::FILES_LEVEL;
 
 use crate::planner::data::ObservedReplica;
 use crate::planner::data::freshness::{SHORT_GAP_MS, has_replicated, is_restarted};
@@ -46,6 +47,25 @@ pub(crate) fn gap(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Ga
     } else {
         gap
     }
+}
+
+/// Returns for how long the primary is known to have taken writes that a member lacks.
+pub(crate) fn known_gap_ms(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<DurationMs> {
+    match gap(builder, replica) {
+        Gap::Known(ms) => Some(ms),
+        Gap::None | Gap::Idle | Gap::Unknown => None,
+    }
+}
+
+/// Returns the known gap that the promotion of a member gives up. A primary that answers is asked what was lost instead.
+pub(crate) fn accepted_gap_ms(builder: &PlanBuilder<'_>, address: Address) -> Option<DurationMs> {
+    let group = builder.group;
+    if !builder.input.fleet.has_level(FILES_LEVEL) || builder.accepts_commands(group.primary) {
+        return None;
+    }
+    let (member, (info, _)) = group.members.get(&address).zip(builder.info(address))?;
+    let info = &*info;
+    known_gap_ms(builder, ObservedReplica { address, member, info })
 }
 
 /// Returns for how long the primary served after the member had left.

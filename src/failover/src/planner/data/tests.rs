@@ -79,8 +79,12 @@ impl Case {
                 Err(why) => return Some(why),
             };
             let why = objection(builder, purpose, replica).map(|(_, why)| why.into());
-            wait.zip(why)
-                .map(|((on, until), why)| Ineligible::Waiting { on, until, why })
+            wait.zip(why).map(|((on, until), why)| Ineligible::Waiting {
+                on,
+                until,
+                gap_ms: None,
+                why,
+            })
         })
     }
 

@@ -29,7 +29,7 @@ const OTHERS_FIRST_MS: DurationMs = 200;
 /// How often replicas are read while they have yet to notice that the primary's process has ended.
 const NOTICE_MS: DurationMs = 100;
 /// The `min-replicas-to-write` of a candidate. One would not do: a joining instance may replicate from it.
-const UNREACHABLE_MINIMUM: u32 = 1_000;
+pub(crate) const UNREACHABLE_MINIMUM: u32 = 1_000;
 
 pub(crate) enum Fencing {
     /// Neither the old primary nor the candidate accepts writes, and the candidate has every confirmed one.

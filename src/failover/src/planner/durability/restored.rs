@@ -41,16 +41,19 @@ pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
     let replaced = Vec::from_iter(followed.filter_map(|(_, _, info)| Some(info.fork_position()?.replid)));
     masters.retain(|(_, _, info)| stream(info).is_none_or(|own| !replaced.contains(own)));
     // A master with all its confirming replicas was not replaced: a failover leaves the old primary with too few.
-    let is_complete = |(_, _, info): &Master<'_>| replicas(info) >= group.config.confirming_replicas;
-    let was_never_fenced = |(address, member, info): &Master<'_>| {
-        let is_primary = *address == group.primary && record.process.as_ref() == Some(&info.run_id);
-        !info.needs_replicas && (is_primary || is_process_of_backup(member, info) && replicas(info) > 0)
+    // But after its restart, replicas that were never repointed may have attached to it again.
+    let is_recorded_primary = |(address, _, info): &Master<'_>| {
+        *address == group.primary && record.process.as_ref() == Some(&info.run_id)
+    };
+    let is_complete = |master @ (address, _, info): &Master<'_>| {
+        replicas(info) >= group.config.confirming_replicas
+            && (is_recorded_primary(master) || writable_successor(builder).is_none_or(|other| other == *address))
+    };
+    let was_never_fenced = |master @ (_, member, info): &Master<'_>| {
+        !info.needs_replicas && (is_recorded_primary(master) || is_process_of_backup(member, info) && replicas(info) > 0)
     };
     let is_last = |(address, member, info): &Master<'_>| {
-        let has_forked = info
-            .fork_position()
-            .is_some_and(|fork| record.stream.as_ref() == Some(&fork.replid));
-        let is_promoted = has_forked && is_process_of_backup(member, info) || replicas(info) > 0;
+        let is_promoted = has_forked(record, member, info) || replicas(info) > 0;
         let mut others = members(builder).filter(|(other, _)| other != address);
         *address != group.primary
             && is_promoted
@@ -67,6 +70,34 @@ pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
         [(only, ..)] => Some(*only),
         _ => None,
     }
+}
+
+/// Returns a member that has been promoted out of the recorded primary's stream since the backup, and accepts writes.
+pub(crate) fn writable_successor(builder: &PlanBuilder<'_>) -> Option<Address> {
+    let record = unproven(builder)?;
+    let is_successor = |(address, member): &(Address, &Member)| {
+        answer(builder, *address)
+            .is_some_and(|info| info.role == Role::Primary && !is_fenced(&info) && has_forked(record, member, &info))
+    };
+    let mut others = members(builder).filter(|(address, _)| *address != builder.group.primary);
+    others.find(is_successor).map(|(address, _)| address)
+}
+
+/// Whether a process that the backup knows has left the recorded primary's stream.
+fn has_forked(record: &Durability, member: &Member, info: &InstanceInfo) -> bool {
+    let fork = info.fork_position();
+    fork.is_some_and(|fork| record.stream.as_ref() == Some(&fork.replid)) && is_process_of_backup(member, info)
+}
+
+/// Whether a failover that the log does not know has replaced the master `former` by `primary`, which may have confirmed writes since.
+pub(crate) fn has_succeeded(builder: &PlanBuilder<'_>, primary: &InstanceInfo, former: &InstanceInfo) -> bool {
+    let (group, parent) = (builder.group, primary.fork_position().map(|fork| fork.replid));
+    group.active_durability().is_some_and(|record| {
+        former.role == Role::Primary
+            && parent.as_ref() == stream(former)
+            && !has_recorded_stream(builder, record, former)
+            && primary.acking_replicas.all >= group.config.confirming_replicas
+    })
 }
 
 /// Returns a member that may be, or have followed, a primary that the backup does not know.

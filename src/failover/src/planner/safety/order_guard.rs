@@ -216,6 +216,7 @@ mod tests {
             twin: None,
             stage: FailoverStage::Promote,
             check: Default::default(),
+            gap_ms: None,
         });
         group
     }

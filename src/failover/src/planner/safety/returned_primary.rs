@@ -10,7 +10,7 @@ use cfgserver_model::{
 use crate::planner::candidates::selection::{SelectionPurpose, select};
 use crate::planner::data::freshness::{self, SHORT_GAP_MS};
 use crate::planner::data::{ObservedReplica, age, missing_keys, waiting};
-use crate::planner::durability::{fencing, witnesses};
+use crate::planner::durability::{fencing, restored, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data};
 use crate::planner::safety::identity::{of_group_lineage, related, same_replid};
@@ -306,7 +306,7 @@ fn has_more(
     }
     if let Some(record) = group.active_durability() {
         // Keep the recorded process: only it has all the writes that were confirmed since it took over.
-        if record.process.as_ref() == Some(&primary.run_id) {
+        if record.process.as_ref() == Some(&primary.run_id) || restored::has_succeeded(builder, primary, replica) {
             return false;
         }
         // If the replica that is furthest ahead is empty, this rival's keys were deleted later.

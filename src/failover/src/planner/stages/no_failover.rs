@@ -8,6 +8,7 @@ use cfgserver_model::{
 use cfgserver_state::Command;
 
 use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
+use crate::planner::data::age;
 use crate::planner::durability::{fencing, upkeep, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returning_link::awaits_primary_until;
@@ -240,6 +241,7 @@ pub(crate) fn open(builder: &mut PlanBuilder<'_>, kind: FailoverKind, candidate:
     };
     builder.propose(Command::OpenFailover {
         check: witnesses::check_for(builder, purpose),
+        gap_ms: age::accepted_gap_ms(builder, candidate),
         group,
         on,
         kind,

@@ -125,6 +125,7 @@ mod tests {
                     fault: FailoverAbortReason::Timeout,
                 },
                 check: Default::default(),
+                gap_ms: None,
             });
             Self {
                 group,

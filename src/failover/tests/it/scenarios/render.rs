@@ -54,10 +54,15 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
         }
         Command::OutageOver { .. } => "outage over".to_owned(),
         Command::OpenFailover {
-            kind, votes, candidate, ..
+            kind,
+            votes,
+            candidate,
+            gap_ms,
+            ..
         } => format!(
-            "open failover {kind:?} votes {votes} candidate {}",
-            name(names, *candidate)
+            "open failover {kind:?} votes {votes} candidate {}{}",
+            name(names, *candidate),
+            gap_ms.map_or_else(String::new, |ms| format!(" gap {ms}"))
         ),
         Command::CompletePromotion { epoch, .. } => format!("complete promotion epoch {epoch}"),
         Command::AbortFailover { epoch, fault, .. } => {

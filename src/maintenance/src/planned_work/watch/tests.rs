@@ -169,6 +169,7 @@ impl Drained {
             candidate: to,
             run_id: run_id.clone(),
             check: Default::default(),
+            gap_ms: None,
         };
         self.apply(open);
         assert_eq!(self.look(), [], "one move at a time");
@@ -215,6 +216,7 @@ impl Drained {
             candidate: THERE,
             run_id: RunId::new("b"),
             check: Default::default(),
+            gap_ms: None,
         });
         let (on, epoch) = (self.group().version, self.group().epoch);
         let fault = cfgserver_model::FailoverAbortReason::Primary("a client blocks it".into());
@@ -305,6 +307,7 @@ fn a_primary_that_moves_while_the_drain_is_ended_comes_back() {
         candidate: THERE,
         run_id: run_id.clone(),
         check: Default::default(),
+        gap_ms: None,
     });
     let (host, on) = (HERE.ip, None);
     drained.apply(Command::Planned {

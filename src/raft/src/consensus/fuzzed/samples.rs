@@ -100,6 +100,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
                 candidate,
                 run_id,
                 check: Default::default(),
+                gap_ms: None,
             },
             Command::CompletePromotion {
                 group,

@@ -107,6 +107,7 @@ pub(super) fn group() -> Group {
             twin: None,
             stage: FailoverStage::Reconfigure { steps: steps() },
             check: Default::default(),
+            gap_ms: None,
         }),
         outage: Some(Outage {
             since: at,

@@ -161,6 +161,7 @@ pub(super) fn commands() -> Vec<Command> {
         candidate: v4(2),
         run_id: run_id('b'),
         check: Default::default(),
+        gap_ms: None,
     };
     let mut commands = vec![
         Command::Noop,

@@ -198,6 +198,25 @@ fn ended(world: &TestedState) -> Command {
 }
 
 #[test]
+fn a_failover_that_run_reports_is_automatic_and_names_the_gap_that_it_accepted() {
+    let mut world = TestedState::with_history();
+    let mut open = world.open(2);
+    if let Command::OpenFailover { kind, gap_ms, .. } = &mut open {
+        (*kind, *gap_ms) = (FailoverKind::Exited, Some(20_000));
+    }
+    world.recorded(open, author("run"));
+    let complete = world.complete(2);
+    let record = world.recorded(complete, None).unwrap();
+    let HistoryEvent::Switched(switched) = &record.what else {
+        panic!("a switch")
+    };
+    assert_eq!((switched.kind, &record.by), (SwitchKind::Automatic, &None));
+    let lost = switched.lost.as_ref().unwrap();
+    assert_eq!(lost.instance, switched.from);
+    assert!(cfgserver_model::text::format_loss(&lost.loss).ends_with("at least the last 20 s"));
+}
+
+#[test]
 fn a_switch_has_its_phases_and_the_operator_who_wanted_it() {
     let mut world = TestedState::with_history();
     let mut planned = world.open(2);

@@ -158,6 +158,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
             candidate,
             run_id,
             check: Default::default(),
+            gap_ms: None,
         },
         other => other,
     };

@@ -1,8 +1,9 @@
 //! Restarts of primaries and keepers lose no acknowledged write of joined pools.
 
 use std::path::Path;
+use std::time::Duration;
 
-use cfgserver_test_support::{FAILOVER, Lab, SOON, wait_for, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, SOON, holds_for, wait_for, wait_until};
 
 use super::regions::{BJ, NJ, Regions};
 
@@ -133,6 +134,34 @@ fn writes_that_only_a_keeper_has_after_a_power_cut_reach_both_regions() {
         assert_eq!(["login", "sum"].map(|key| regions.get(side, key)), ["", sum]);
     }
     regions.expect(&["lost"], 0, "No lost writes");
+}
+
+#[test]
+fn a_stranded_write_that_loses_to_a_newer_one_is_saved_under_its_own_group() {
+    for (side, group) in [(BJ, "carts-bj-s1"), (NJ, "carts-nj-s1")] {
+        let Some(lab) = Lab::open() else { return };
+        let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+        regions.wait_running();
+        regions.wait_equal();
+        regions.call(side, &["SAVE"]);
+        regions.cut();
+        write_last(&regions, side, "stranded");
+        regions.instances[side][0].kill();
+        regions.instances[side][0].restart();
+        wait_until("it has loaded", SOON, || {
+            regions.call(side, &["SET", "last", "newer"]).is_ok()
+        });
+        holds_for("the newer write is no conflict in time", Duration::from_secs(3), || {
+            regions.call(side, &["SET", "last", "newer"]).is_ok()
+        });
+        regions.mend();
+        let lost = wait_for("it is listed", FAILOVER, || {
+            regions.row()["lost"][0]["group"].as_str().map(str::to_owned)
+        });
+        assert_eq!(lost, group);
+        regions.wait_equal();
+        assert_eq!(regions.get(1 - side, "last"), "newer");
+    }
 }
 
 #[test]

@@ -40,9 +40,9 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
         return PromotionGate::Open;
     }
     let pausing = pause(builder, primary, &run_id, attempt);
-    let limit_ms = match (failover.kind, pausing) {
-        (FailoverKind::Operator, WritePauseStatus::Unsupported) => EQUAL_OFFSETS_UNPAUSED_MS,
-        (FailoverKind::Operator, _) => EQUAL_OFFSETS_MS,
+    let limit_ms = match (failover.kind.is_requested(), pausing) {
+        (true, WritePauseStatus::Unsupported) => EQUAL_OFFSETS_UNPAUSED_MS,
+        (true, _) => EQUAL_OFFSETS_MS,
         _ => EQUAL_OFFSETS_OUTAGE_MS,
     };
     let deadline = attempt.entered_at.plus(limit_ms);
@@ -92,10 +92,10 @@ fn fenceable(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverA
     (is_old_primary || planned(builder, failover)).then_some(run_id)
 }
 
-/// Whether an operator started the failover and there is no agreed outage, so there is time to
+/// Whether the failover was requested and there is no agreed outage, so there is time to
 /// query the primary.
 fn planned(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
-    failover.kind == FailoverKind::Operator && !builder.input.outage_agreed()
+    failover.kind.is_requested() && !builder.input.outage_agreed()
 }
 
 /// Whether to try a pause: orders reach the primary; or an operator's failover has time to open a connection, in case

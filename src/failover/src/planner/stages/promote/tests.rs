@@ -39,6 +39,7 @@ impl Case {
             twin: None,
             stage: FailoverStage::Promote,
             check: Default::default(),
+            gap_ms: None,
         });
         let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(FailoverAttempt {

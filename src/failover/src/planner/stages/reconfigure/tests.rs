@@ -75,6 +75,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
             steps: [(first, ReconfStep::Waiting), (second, second_is)].into(),
         },
         check: Default::default(),
+        gap_ms: None,
     });
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {
