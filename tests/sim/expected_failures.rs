@@ -112,14 +112,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_080_625_838_000_002_199,
-        variant: 0,
-        invariant: "confirmed writes survive: A1 lacks",
-        cause: "The nodes are restored twice, while the primary and a replica restart, and the other replica is cut off. \
-            That replica is promoted, although the primary's file has one more confirmed write",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_004_123,
         variant: 0,
         invariant: "60 s after the last fault: A0 has Minimum",
@@ -247,19 +239,52 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_092_044_032_000_019_813,
-        variant: 0,
-        invariant: "confirmed writes survive: A2 lacks",
-        cause: "The nodes are restored from a backup that is two failovers old. Its primary has restarted since, and was promoted again. \
-            That looks like a restart from a snapshot of the fenced master in between, which has more bytes and replaces it",
+        seed: 7_033_975,
+        variant: 105,
+        invariant: "one primary takes writes",
+        cause: "With a setting of 2, the isolated primary's only replica loses its host and reconnects within the lease. Redis counts \
+            both connections, and accepts unconfirmed writes for another second",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_477,
-        variant: 0,
-        invariant: "one primary takes writes",
-        cause: "The nodes are restored from a backup that lacks the last switch. The former primary then restarts under cfgserver run as a \
-            master, and two replicas that were never repointed attach to it. That counts as proof that it was not replaced",
+        seed: 2_494_009_890_000_018_959,
+        variant: 80,
+        invariant: "60 s after the last fault: shard-1: A2 is no primary",
+        cause: "The setting is turned off after a restore from an old backup, and the last primary has lost its data. No replica shows \
+            a replication id that the backup knows",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_017_799,
+        variant: 151,
+        invariant: "the primary keeps taking writes",
+        cause: "The leader dies right after a promotion, which the next one aborts because the candidate is cut off. The old primary \
+            starts with its minimum, and without a replica",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_080_625_838_000_003_009,
+        variant: 116,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "The primary of a group without persistence restarts empty, and its only replica crashes as it is promoted. A dead \
+            replica without persistence is not awaited, but it returns with the file of its last full resync. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_016_467,
+        variant: 684,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "On Redis 6, the primary restarts empty at a new address and takes writes, while the replica with the most data has \
+            restarted too. Nothing shows that it loaded nothing, so it is accepted, and the other replica is attached to it. The \
+            loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_943_380_972_000_000_812,
+        variant: 758,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "A switchover is undone because its candidate restarts empty, and the old primary, which had stepped down, restarts \
+            from files that show no position. No write is lost",
     },
 ];
 

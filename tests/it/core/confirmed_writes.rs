@@ -177,6 +177,62 @@ fn confirmed_writes_survive_although_the_preferred_replica_lags() {
 }
 
 #[test]
+fn a_restarted_primary_gets_no_write_confirmed_while_a_replica_with_more_is_away() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start(&lab, GROUP, 2);
+    let [primary, emptied, away] = [0, 1, 2].map(|at| group.members[at].port);
+    let node = protect(&lab, &group);
+    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
+    wait_until("the node has seen the keys", FAILOVER, || {
+        let instances = status(&node, &[GROUP])["instances"].clone();
+        instances.as_array().unwrap().iter().all(|one| one["keys"] == 1)
+    });
+    group.at(away).freeze();
+    [emptied, primary].into_iter().for_each(|port| group.at(port).kill());
+    [primary, emptied]
+        .into_iter()
+        .for_each(|port| group.at(port).restart_empty());
+    wait_until("the other replica is disconnected", FAILOVER, || {
+        group.at(emptied).info("master_port") == "0"
+    });
+    let mut client = group.at(primary).client().unwrap();
+    holds_for("no write is confirmed", BEYOND_LEASE, || {
+        client.call(&["SET", "new", "1"]).is_error() || client.call(&["WAIT", "1", "100"]) == Value::Integer(0)
+    });
+    let degraded = status(&node, &[GROUP])["confirmed-writes"]["degraded"].to_string();
+    assert!(degraded.contains(&address(away)), "{degraded}");
+}
+
+#[test]
+fn status_names_the_instances_that_deny_config_once_the_setting_is_on() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start(&lab, GROUP, 1);
+    let deny = |redis: &Redis| assert!(redis.call(&["ACL", "SETUSER", "default", "-config|set"]).is_ok());
+    deny(&group.members[1]);
+    let node = Cluster::start(&lab, 1).nodes.remove(0);
+    let primary = address(group.members[0].port);
+    let (code, said) = run(
+        &node,
+        &["group", "add", GROUP, &primary, "--set", "confirming-replicas=1"],
+    );
+    assert_eq!(code, 0, "{said}");
+    let wait_for_cause = |cause: &str| {
+        wait_until(cause, FAILOVER, || {
+            status(&node, &[GROUP])["confirmed-writes"]["degraded"]
+                .to_string()
+                .contains(cause)
+        })
+    };
+    wait_for_cause(&format!("CONFIG is denied on {}", address(group.members[1].port)));
+    wait_until("the protection is in force", SOON, || {
+        status(&node, &[GROUP])["confirmed-writes"]["in-force"] == 1
+    });
+    deny(&group.members[0]);
+    group.members[1].kill();
+    wait_for_cause("the primary denies CONFIG");
+}
+
+#[test]
 fn turning_the_setting_off_restores_the_defaults_on_every_instance() {
     let Some(lab) = Lab::open() else { return };
     let mut group = Group::start(&lab, GROUP, 2);

@@ -30,8 +30,10 @@ pub(super) struct ServerGroups {
     unnamed: BTreeMap<usize, String>,
     /// Servers in `shared` that `[groups]` maps by bare server name, without the pool.
     pub(super) mapped: BTreeSet<usize>,
-    /// Servers that keep their address for now, such as those in `shared` until the members of the group are known.
+    /// Servers in `shared` that keep their address until the members of the group are known.
     pub(super) undecided: BTreeSet<usize>,
+    /// Servers that lead nowhere, because their group was split and the proxy cannot load the new ring.
+    pub(super) withdrawn: BTreeSet<usize>,
     /// Servers whose group and address come from a cluster pool, even before the group is looked up.
     pub(super) in_topology: BTreeSet<usize>,
     /// The replicas that may serve each server's reads, where the cluster decides that.
@@ -228,6 +230,20 @@ pub(super) fn plan(
         let server = &template.servers()[*index];
         let new = match (groups.undecided.contains(index), groups.reads.get(index)) {
             (true, _) => Ok(None),
+            _ if groups.withdrawn.contains(index) => {
+                stuck.push(UntrackedServer {
+                    server: full_name(server),
+                    reason: "its group was split, and the pool cannot load the new ring, so its requests fail"
+                        .to_owned(),
+                });
+                Ok(table.routes.get(group).map(|route| ServerAddresses {
+                    primary: Address {
+                        ip: NOWHERE,
+                        ..route.primary
+                    },
+                    replicas: (kind == ProxyKind::Bdrp).then(Vec::new),
+                }))
+            }
             (false, Some(without_replica)) => {
                 let choice = ReadChoice {
                     fallback: *without_replica,
@@ -297,7 +313,7 @@ pub(super) enum RunningRing {
     /// The ring does not follow a pool of the cluster.
     Fixed,
     Of(Arc<TrackedTopology>),
-    /// The proxy cannot load the newest one. It keeps following failovers until a split gives some of its keys to a new group.
+    /// The proxy cannot load the newest one. It keeps following the groups that no split has taken keys from.
     Stuck(Arc<TrackedTopology>),
     /// The process has yet to restart with a newer one.
     Replaced,
@@ -311,19 +327,38 @@ impl RunningRing {
             Self::Of(known) => table.pools.get(&known.pool).is_none_or(|newest| {
                 !newest.has_moved_since(known) || makes_same_file(ProxyKind::Nutcracker, known, newest)
             }),
-            Self::Stuck(known) => table.pools.get(&known.pool).is_none_or(|newest| {
-                let (had, has) = (known.groups(), newest.groups());
-                !(newest.has_moved_since(known) && had.is_subset(&has) && had != has)
-            }),
+            Self::Stuck(_) => self.split_groups(table).is_empty(),
             Self::Replaced => false,
         }
+    }
+
+    /// Returns the groups of a stuck ring that have given some of their keys to a new group.
+    pub(super) fn split_groups(&self, table: &RoutingTable) -> BTreeSet<String> {
+        let Self::Stuck(known) = self else {
+            return BTreeSet::new();
+        };
+        let (had, mut split) = (known.groups(), BTreeSet::new());
+        let newest = table.pools.get(&known.pool);
+        let newest = newest.filter(|newest| newest.has_moved_since(known) && had.is_subset(&newest.groups()));
+        let servers = newest.iter().flat_map(|newest| &newest.servers);
+        for new in servers.filter(|server| !had.contains(server.group.as_str())) {
+            let origins = [Some(&new.name), new.part_of.as_ref()];
+            match known.servers.iter().find(|old| origins.contains(&Some(&old.name))) {
+                Some(origin) => _ = split.insert(origin.group.to_string()),
+                // Any other new name may take keys from every server.
+                None => return had,
+            }
+        }
+        split
     }
 
     /// Returns what a server's host name stands for. *An address moves only with its ring*: after a split, the old ring would send keys
     /// to the half that deletes them. A restart loads both together, but a name takes effect at once. So until the restart it stays with
     /// the demoted instance, which refuses writes; or leads nowhere, if that instance is a primary again.
     pub(super) fn name_target(&self, current: Option<Address>, planned: Address, table: &RoutingTable) -> Address {
-        match current.filter(|current| *current != planned && !self.fits(table)) {
+        // No restart is coming for a stuck ring, and the plan has withdrawn its split servers.
+        let awaits_restart = !matches!(self, Self::Stuck(_)) && !self.fits(table);
+        match current.filter(|current| *current != planned && awaits_restart) {
             None => planned,
             Some(current) if table.routes.values().any(|route| route.primary == current) => {
                 Address { ip: NOWHERE, ..planned }
@@ -333,7 +368,7 @@ impl RunningRing {
     }
 }
 
-/// The address of a read server without a replica. Connecting to it fails without sending anything.
+/// The address of a server that must not reach any instance, such as a read server without a replica. Connecting to it fails without sending anything.
 pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 
 /// Selects the replica that serves the reads of one server.

@@ -37,7 +37,7 @@ use super::found::{DiscoveredGroups, discovery_candidates};
 use super::hosts::BackgroundResolver;
 use super::liveness::Liveness;
 use super::members::MemberHistory;
-use super::plan::{CurrentServers, OutputPlan, ReadSpread, RunningRing, ServerGroups, full_name, plan};
+use super::plan::{CurrentServers, OutputPlan, ReadSpread, ServerGroups, full_name, plan};
 use super::pools::TrackedPools;
 use super::process::ProxyProcess;
 use super::requests::RequestRates;
@@ -525,20 +525,21 @@ impl ManagedProxy {
             proxy_id: format!("{host} {}", self.template.listen().unwrap_or_default()),
             uses_names: self.uses_names(),
         };
-        let groups = self.groups_that_may_move(table);
+        let groups = self.groups_with_withdrawals(table);
         let planned = plan(&self.template, self.proxy.kind, &groups, present, table, &spread);
         planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))
     }
 
-    /// *An address moves only with its ring*: the servers of a pool that cannot load the ring of a split keep their addresses.
-    fn groups_that_may_move(&self, table: &RoutingTable) -> Cow<'_, ServerGroups> {
+    /// *An address moves only with its ring*: withdraws the split servers of pools that cannot load their new ring.
+    fn groups_with_withdrawals(&self, table: &RoutingTable) -> Cow<'_, ServerGroups> {
         let mut groups = Cow::Borrowed(&self.groups);
         for pool in self.template.pools() {
-            let ring = self.pools.running_ring(pool);
-            if matches!(ring, RunningRing::Stuck(_)) && !ring.fits(table) {
-                let servers = self.template.servers().iter().enumerate();
-                let held = servers.filter(|(_, server)| server.pool == pool);
-                groups.to_mut().undecided.extend(held.map(|(index, _)| index));
+            let split = self.pools.running_ring(pool).split_groups(table);
+            let servers = self.groups.groups.iter().take_while(|_| !split.is_empty());
+            for (index, group) in servers {
+                if self.template.servers()[*index].pool == pool && split.contains(group) {
+                    groups.to_mut().withdrawn.insert(*index);
+                }
             }
         }
         groups

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::{FleetLookup as _, awaited_confirmers};
 use cfgserver_model::text::{count, count_have};
-use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, Sighting, Verdict};
+use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, RequiredCommand, Sighting, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::findings::finding;
@@ -50,7 +50,12 @@ impl ConfirmedWrites {
                 },
                 group.name
             ),
-            None => degraded(record, asked, &awaited),
+            None if has_restarted(group, record, seen) && !absent.is_empty() => format!(
+                "the primary has restarted, and gets no write confirmed while {} may return with more of its former writes \
+                 (accept-loss-after-milliseconds)",
+                awaited.join(" or ")
+            ),
+            None => degraded(record, asked, &awaited, &denying_replicas(sources, group)),
         };
         Some(Self {
             asked,
@@ -61,6 +66,23 @@ impl ConfirmedWrites {
     }
 }
 
+/// Whether the primary answers with a process that is not accepted yet.
+fn has_restarted(group: &Group, record: &Durability, seen: &BTreeMap<Address, Sighting>) -> bool {
+    let primary = seen.get(&group.primary).filter(|seen| seen.verdict == Verdict::Up);
+    let info = primary.and_then(|seen| seen.last_info.as_ref());
+    info.zip(record.process.as_ref())
+        .is_some_and(|(info, process)| info.run_id != *process)
+}
+
+/// Returns the replicas whose promotion would end the protection.
+fn denying_replicas(sources: &StatusInput<'_>, group: &Group) -> Vec<String> {
+    let needed = [RequiredCommand::CONFIG_GET, RequiredCommand::CONFIG_SET];
+    let refused = sources.sightings.refused(group).into_iter();
+    let denying = refused
+        .filter(|(address, commands)| *address != group.primary && needed.iter().any(|one| commands.contains(one)));
+    denying.map(|(address, _)| address.to_string()).collect()
+}
+
 /// Returns the replica with the most writes of the primary's former process, while the new one is not accepted.
 fn survivor(group: &Group, record: &Durability, seen: &BTreeMap<Address, Sighting>) -> Option<Address> {
     let info = |address: &Address| {
@@ -69,7 +91,7 @@ fn survivor(group: &Group, record: &Durability, seen: &BTreeMap<Address, Sightin
             .last_info
             .as_ref()
     };
-    if record.process.as_ref()? == &info(&group.primary)?.run_id {
+    if !has_restarted(group, record, seen) {
         return None;
     }
     let offsets = group.replicas().filter_map(|(address, _)| {
@@ -79,7 +101,7 @@ fn survivor(group: &Group, record: &Durability, seen: &BTreeMap<Address, Sightin
     offsets.max().map(|(_, address)| address)
 }
 
-fn degraded(record: &Durability, asked: u32, awaited: &[String]) -> String {
+fn degraded(record: &Durability, asked: u32, awaited: &[String], denying: &[String]) -> String {
     let cause = match record.minimum {
         _ if record.problem == Some(MinimumProblem::Denied) => "the primary denies CONFIG GET or CONFIG SET".to_owned(),
         minimum if minimum > record.required => "the leader has yet to see the replicas catch up".to_owned(),
@@ -101,7 +123,13 @@ fn degraded(record: &Durability, asked: u32, awaited: &[String]) -> String {
         ),
         _ => None,
     };
-    Vec::from_iter(lowered.into_iter().chain(waits)).join("; ")
+    let ends = (!denying.is_empty()).then(|| {
+        format!(
+            "CONFIG is denied on {}, so a promotion there would end the protection",
+            denying.join(", ")
+        )
+    });
+    Vec::from_iter(lowered.into_iter().chain(waits).chain(ends)).join("; ")
 }
 
 /// Returns what limits the promises in this group, and need not be corrected.

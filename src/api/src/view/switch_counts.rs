@@ -15,7 +15,8 @@ pub struct SwitchCounts {
     following: BTreeSet<Revision>,
     /// Records of switches whose lost writes are not known yet, because the old primary has not
     /// reappeared.
-    missing: BTreeSet<Revision>,
+    /// Each with whether it has been counted as an unknown loss, which a later report may still make exact.
+    missing: BTreeMap<Revision, bool>,
     pub(crate) lost_writes: u64,
     pub(crate) unknown_losses: u64,
     /// Switch counts by kind and by whether the switch was aborted.
@@ -57,15 +58,17 @@ impl SwitchCounts {
     }
 
     fn count_losses(&mut self, history: &History) {
-        for revision in std::mem::take(&mut self.missing) {
+        for (revision, was_unknown) in std::mem::take(&mut self.missing) {
             let Some(record) = history.get(revision) else { continue };
             let HistoryEvent::Switched(switched) = &record.what else {
                 continue;
             };
             match switched.lost.as_ref().map(|lost| &lost.loss) {
                 Some(WriteLoss::Counted(count)) => self.lost_writes += count.writes,
-                Some(WriteLoss::Unknown { .. }) => self.unknown_losses += 1,
-                None => _ = self.missing.insert(revision),
+                loss => {
+                    self.unknown_losses += u64::from(loss.is_some() && !was_unknown);
+                    self.missing.insert(revision, loss.is_some());
+                }
             }
         }
     }
@@ -76,7 +79,7 @@ impl SwitchCounts {
         if is_given_up {
             return;
         }
-        self.missing.insert(revision);
+        self.missing.insert(revision, false);
         if let Some(ms) = switched.outage_ms {
             self.outage.observe(ms);
         }

@@ -133,7 +133,7 @@ fn confirmed_writes(confirmed: &ConfirmedWrites) -> String {
         why => format!("! {why}.\n"),
     };
     let isolated = match in_force {
-        0 => "An isolated primary keeps accepting writes, and is not replaced",
+        0 => "An isolated primary is not replaced",
         _ => "An isolated primary refuses writes before its successor accepts any",
     };
     format!(

@@ -1,7 +1,7 @@
 //! Reports losses that no order of the leader causes, once per process. Those that an order causes are counted before it is sent, in
 //! `cfgserver_leader::conversations::lost_writes`.
 
-use cfgserver_model::{Address, Failover, LostWrites, Member, Role, RunId, WriteLoss};
+use cfgserver_model::{Address, Failover, FailoverAbortReason, LostWrites, Member, Role, RunId, WriteLoss};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::data::missing_keys::PING_BYTES;
@@ -82,7 +82,7 @@ fn unknown_loss(builder: &PlanBuilder<'_>, (instance, run_id): (Address, &RunId)
     }
 }
 
-/// Returns the report on a primary that started without the group's keys, and is about to be recorded as `updated`.
+/// Returns the report on a primary that started without the group's keys, or that a failover failed to replace, and is about to be recorded as `updated`.
 pub(super) fn emptied_primary(builder: &PlanBuilder<'_>, updated: Option<&Member>) -> Option<Command> {
     let (suspect, recorded) = builder
         .state
@@ -90,14 +90,21 @@ pub(super) fn emptied_primary(builder: &PlanBuilder<'_>, updated: Option<&Member
         .as_ref()
         .zip(builder.group.primary_member())?;
     let stays = updated?.run_id.as_ref() == Some(&suspect.run_id);
-    let why = "it restarted without its keys, and no replica could take over";
+    let why = match suspect.began_with.is_empty() {
+        true => "it restarted without its keys, and no replica could take over",
+        false => "it restarted with less data, and no replica could take over",
+    };
     let lost = unknown_loss(builder, (builder.group.primary, &suspect.run_id), why);
     // Redis before 7.0 also looks blank when all its keys have expired, so require keys without an expiry.
     let samples = builder.sighting(builder.group.primary).zip(recorded.lineage.as_ref());
     let last = samples.and_then(|(seen, lineage)| seen.offset_history.key_counts(&lineage.replid).last());
     let had_lasting_keys = last.is_some_and(|count| count.keys > count.volatile_keys);
     let is_emptied = suspect.began_with.is_empty() && (suspect.began_with != InitialData::Blank || had_lasting_keys);
-    report(builder, lost).filter(|_| stays && recorded.non_empty && is_emptied)
+    // A failover is opened only on proof that a replica has more, which may be keys that are not on record yet.
+    let had_successor = builder.group.abort.as_ref().is_some_and(|abort| {
+        matches!(abort.fault, FailoverAbortReason::Candidate(_)) && builder.instant_of(abort.at) >= suspect.at
+    });
+    report(builder, lost).filter(|_| stays && (recorded.non_empty && is_emptied || had_successor))
 }
 
 fn report(builder: &PlanBuilder<'_>, lost: LostWrites) -> Option<Command> {

@@ -172,20 +172,22 @@ async fn a_proxy_does_not_follow_a_new_primary_with_the_ring_from_before_a_split
 /// A pool with `redis_db` cannot have parts. Before the cutover, the new name still points at the old group.
 #[tokio::test]
 async fn a_proxy_that_cannot_load_the_new_ring_follows_a_failover_but_not_the_cutover() {
-    for (group, address) in [("alpha-one", "10.0.0.9"), ("alpha-new", "10.0.0.1")] {
+    for (group, address) in [("alpha-one", "10.0.0.9"), ("alpha-new", "255.255.255.255")] {
         let folder = folder();
+        folder.write("proxy.yml", &POOL.replace("  servers:", "  redis_db: 1\n  servers:"));
         let mut output = started(&folder.restarted(""), &known(document(5, "fnv1a_64", &TWO))).await;
         let mut table = after_switch(&THREE);
         let mut topology = serde_json::to_value(&*table.pools["alpha"]).unwrap();
         topology["servers"][2]["group"] = group.into();
         topology["servers"][2]["part-of"] = "one".into();
-        folder.write("proxy.yml", &POOL.replace("  servers:", "  redis_db: 1\n  servers:"));
         table
             .pools
             .insert("alpha".to_owned(), Arc::new(serde_json::from_value(topology).unwrap()));
+        table.routes.get_mut("alpha-two").unwrap().primary = at("10.0.0.8:6379");
         output.apply(&table).await;
         assert!(output.status().pools["alpha"].fault.is_some(), "{:?}", output.status());
         let file = folder.read("proxy.yml");
+        assert!(file.contains("10.0.0.8:6379:1 two"), "{file}");
         assert!(file.contains(&format!("{address}:6379:1 one")), "{file}");
     }
 }

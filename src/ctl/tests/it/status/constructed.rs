@@ -329,6 +329,23 @@ impl ConstructedFleet {
         self.done_before(ago_ms, Command::LoseWrites { group: group.id, lost });
     }
 
+    /// Reports what the last switch of a group has lost.
+    pub(super) fn report_loss(&mut self, name: &str, loss: WriteLoss) {
+        let group = self.group(name);
+        let switch = group.switches.last().unwrap();
+        let lost = LostWrites {
+            instance: switch.from,
+            at: self.wall,
+            loss,
+            saved: None,
+            kept: None,
+            switch: Some(switch.revision),
+            run_id: None,
+        };
+        self.done(Command::Raise { level: LEVEL });
+        self.done(Command::LoseWrites { group: group.id, lost });
+    }
+
     /// A failover was given up so many milliseconds ago, because the primary was back.
     pub(super) fn give_up(&mut self, name: &str, ago_ms: DurationMs) {
         let group = self.group(name);

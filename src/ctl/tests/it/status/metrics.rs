@@ -6,6 +6,7 @@ use std::fs;
 use cfgserver_api::view::{LeaderView, LocalKnowledge, SwitchCounts};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{ClockReading, Instant, RedisClusterConfig, RedisClusterName, Setting};
+use cfgserver_model::{LossCount, WriteLoss};
 use cfgserver_state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange, State};
 use cfgserver_test_support::now;
 
@@ -91,6 +92,31 @@ fn metrics_show_the_groups_that_lost_a_primary_or_a_copy_and_count_each_switch_o
             values[r#"cfgserver_group_replica_ready{group="orders-server001"}"#],
             "0"
         );
+    }
+}
+
+#[test]
+fn a_loss_that_was_unknown_at_first_is_counted_once_it_is_known() {
+    let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 1)]);
+    fleet.keep_history();
+    fleet.lose_hosts(|ip| ip.to_string() == "10.1.0.1", 60_000);
+    let mut counts = SwitchCounts::default();
+    let (why, bytes_max) = ("the new primary had missed the last 20 s".into(), None);
+    let counted = LossCount {
+        writes: 7,
+        ..LossCount::default()
+    };
+    for (loss, writes) in [
+        (WriteLoss::Unknown { why, bytes_max }, "0"),
+        (WriteLoss::Counted(counted), "7"),
+    ] {
+        fleet.report_loss("orders-server001", loss);
+        for _ in 0..2 {
+            let text = fleet.metrics(&mut counts);
+            let (values, _) = read(&text);
+            let found = ["cfgserver_unknown_losses_total", "cfgserver_lost_writes_total"].map(|name| values[name]);
+            assert_eq!(found, ["1", writes]);
+        }
     }
 }
 

@@ -42,15 +42,15 @@ pub(crate) fn present_primary(builder: &PlanBuilder<'_>) -> Option<Address> {
     masters.retain(|(_, _, info)| stream(info).is_none_or(|own| !replaced.contains(own)));
     // A master with all its confirming replicas was not replaced: a failover leaves the old primary with too few.
     // But after its restart, replicas that were never repointed may have attached to it again.
-    let is_recorded_primary = |(address, _, info): &Master<'_>| {
-        *address == group.primary && record.process.as_ref() == Some(&info.run_id)
-    };
+    let is_recorded_primary =
+        |(address, _, info): &Master<'_>| *address == group.primary && record.process.as_ref() == Some(&info.run_id);
     let is_complete = |master @ (address, _, info): &Master<'_>| {
         replicas(info) >= group.config.confirming_replicas
             && (is_recorded_primary(master) || writable_successor(builder).is_none_or(|other| other == *address))
     };
     let was_never_fenced = |master @ (_, member, info): &Master<'_>| {
-        !info.needs_replicas && (is_recorded_primary(master) || is_process_of_backup(member, info) && replicas(info) > 0)
+        !info.needs_replicas
+            && (is_recorded_primary(master) || is_process_of_backup(member, info) && replicas(info) > 0)
     };
     let is_last = |(address, member, info): &Master<'_>| {
         let is_promoted = has_forked(record, member, info) || replicas(info) > 0;

@@ -195,8 +195,12 @@ fn enforce_minimum(
 ) {
     let (address, replicas) = (builder.group.primary, next.minimum);
     let result = last_result(builder, address, replicas);
-    if let Some(problem) = result.filter(|_| replicas > 0) {
-        next.problem = problem;
+    let is_denied = |problem| problem == Some(MinimumProblem::Denied);
+    match result {
+        Some(problem) if replicas > 0 || is_denied(problem) => next.problem = problem,
+        // An unsaved 0 is no problem, and shows that `CONFIG SET` is permitted again.
+        Some(_) if is_denied(next.problem) && primary.write_minimum != WriteMinimum::Unreadable => next.problem = None,
+        _ => {}
     }
     // A value that another leader or an operator has set may be missing from the configuration file, so send it again.
     let may_be_unsaved = replicas > next.required && matches!(result, None | Some(Some(MinimumProblem::Denied)));

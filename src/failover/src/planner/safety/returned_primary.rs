@@ -168,7 +168,13 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     );
     let Some((candidate, run_id)) = selection.chosen else {
         no_failover::wake_for_failed_candidates(builder);
-        if builder.group.manages_minimum() && is_suspected(builder) {
+        // A primary that may yet be replaced must get no write confirmed.
+        let is_restarted = builder
+            .state
+            .suspect_primary
+            .as_ref()
+            .is_some_and(|suspect| suspect.is_restarted);
+        if builder.group.manages_minimum() && (is_suspected(builder) || is_restarted && is_undecided(builder)) {
             fencing::disconnect_all(builder);
         }
         return false;
