@@ -286,6 +286,70 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "A switchover is undone because its candidate restarts empty, and the old primary, which had stepped down, restarts \
             from files that show no position. No write is lost",
     },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 3_983_297_469_000_000_182,
+        variant: 0,
+        invariant: "the last copy is not overwritten",
+        cause: "An operator promotes an empty replica by hand while the primary hangs. It is adopted, and the old primary is pointed \
+            at it before any client has written. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 3_983_297_469_000_017_892,
+        variant: 0,
+        invariant: "one candidate per group and epoch",
+        cause: "An instance of another group takes the new primary's address before the replicas are repointed, and the failover's \
+            record gets a placeholder address. No second instance is promoted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_357_386_989_000_002_347,
+        variant: 0,
+        invariant: "one primary takes writes",
+        cause: "With a setting of 2, a replica of a former primary that restarted behind a partition loses its host and reconnects. \
+            Redis counts both connections",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_357_386_989_000_002_398,
+        variant: 0,
+        invariant: "one primary takes writes",
+        cause: "With a setting of 2, Redis counts both connections of a replica that reconnects to the isolated primary within the \
+            lease",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_357_386_989_000_003_051,
+        variant: 0,
+        invariant: "65 s after the last fault: A0 has Minimum",
+        cause: "With a setting of 2, the primary restarts empty, one replica copies it, and the candidate restarts from files that \
+            show no position. No write is lost, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_357_386_989_000_005_024,
+        variant: 0,
+        invariant: "65 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the only replica. Nothing shows that it has as much as the \
+            files of the primary, which waits under cfgserver run for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_357_386_989_000_007_223,
+        variant: 0,
+        invariant: "62 s after the last fault: A1 has Minimum",
+        cause: "The nodes are restored just after a failover, from a backup that is several switches old. The new primary has no \
+            replica yet, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_357_386_989_000_014_744,
+        variant: 0,
+        invariant: "confirmed writes survive: A1 lacks",
+        cause: "The primary loses its data, and the only replica with the last write has restarted from files that show no position. \
+            That write has emptied a queue, so the replica looks emptied, and another one, also without keys, is promoted",
+    },
 ];
 
 impl ExpectedFailure {

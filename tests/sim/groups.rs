@@ -110,6 +110,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         907_646,
         1_231_938_655_000_009_945,
         4_189_252_792_000_001_648,
+        3_983_297_469_000_016_836,
     ],
     seeds: 500,
     goals: reached::goals,

@@ -74,8 +74,8 @@ mod well;
 mod window;
 mod writable;
 
-pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene};
-use scene::{leader, nodes};
+use scene::nodes;
+pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene, leader};
 pub(crate) use well::lawful_wait_ms;
 
 use crate::fact::Fact;

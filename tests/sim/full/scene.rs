@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use cfgserver_api::status::{Finding, FleetStatus, StatusInput};
 use cfgserver_io::testing::network_faults;
-use cfgserver_model::{Address, GroupId, LinkState, NodeId, Sighting, Term};
+use cfgserver_model::{Address, ClockReading, GroupId, Instant, LinkState, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
 use super::clients::Clients;
 use super::ledger::Ledger;
 use super::node::{self, Machine};
-use crate::invariants::{Listener, NodeScene, ProxyScene, Received, Scene};
+use crate::invariants::{Listener, NodeScene, ProxyScene, Received, Scene, leader};
 use crate::redis::Fleet;
 
 /// What a rule looks at, at one moment.
@@ -81,6 +82,22 @@ impl Scene for Moment<'_> {
             applying: false,
             caught_up: applied.is_some() && applied >= self.ledger.last(),
         }
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let Some(process) = leader(self).and_then(|id| self.machine(id).running()) else {
+            return Vec::new();
+        };
+        let state = process.board.state();
+        let status = FleetStatus::new(&StatusInput {
+            state: &state,
+            sightings: &*process.board,
+            node: &process.board.status(),
+            now: Instant(self.now),
+            times: ClockReading::both(state.header().now),
+            shows_user_names: false,
+        });
+        [status.problems, status.notes].concat()
     }
 
     fn sighting(&self, node: NodeId, group: GroupId, address: Address) -> Option<Sighting> {

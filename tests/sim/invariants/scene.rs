@@ -61,9 +61,7 @@ pub(crate) trait Scene {
     }
 
     /// The problems and notes of `cfgserver status` on the leader.
-    fn findings(&self) -> Vec<Finding> {
-        Vec::new()
-    }
+    fn findings(&self) -> Vec<Finding>;
 
     /// Planned work that is left to do, as the leader shows it.
     fn planned_work(&self) -> Option<PlannedStatus> {

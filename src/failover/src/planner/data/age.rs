@@ -110,6 +110,14 @@ fn own_current_until(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) ->
         .is_some_and(|its| group.histories.contains(&its.replid));
     let is_live = info.primary_link_up && !is_former && !is_outrun(builder, info);
     let received = received.map(|at| if is_live { builder.now } else { at });
+    // Repointing a replica resets its link's downtime. One that is two streams behind has received nothing since it was marked.
+    let parent = group.primary_lineage().and_then(|lineage| lineage.replid2.as_ref());
+    let is_left_behind = is_former && info.lineage.as_ref().map(|its| &its.replid) != parent;
+    let received = received.map(|at| {
+        marked_at
+            .filter(|_| is_left_behind)
+            .map_or(at, |marked_at| marked_at.min(at))
+    });
     let until = received.or(seen.continuity.in_sync_at.max(replaced_at)).or(marked_at);
     let Some(last) = group.last_promotion() else {
         return until;
