@@ -1,6 +1,8 @@
 //! Read pools in planned work, proxies and servers that would miss a switch, and handing a proxy back.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 
 use cfgserver_test_support::{Lab, SOON, Subscriber, shown, wait_until};
 
@@ -30,6 +32,40 @@ fn reported_reads(fleet: &NamedFleet) -> Vec<String> {
 fn drain(fleet: &NamedFleet, instance: &Instance, more: &[&str]) -> (i32, String) {
     let host = instance.address.ip().to_string();
     fleet.run(&[&["drain", &host, "--for", "10m", "--yes", "--full-copies"], more].concat())
+}
+
+/// Readers should get no error in a drain. But twemproxy leaves a server only when the connection is closed, and then fails the requests
+/// on it. Nothing outside the proxy can keep it from sending one just before.
+#[test]
+fn expected_failure_a_read_in_flight_fails_when_its_replica_is_drained() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(fleet) = NamedFleet::start(&lab) else { return };
+    let (file, listen) = read_pool(&lab, &fleet.alpha[1], "alpha");
+    let mut agent = fleet.agent(&lab, &file.replace("timeout: 400", "timeout: 60000"), READS);
+    agent.start();
+    fleet.run(&["changes", "resume"]);
+    wait_until("the proxy reports", SOON, || reported_reads(&fleet).len() == 1);
+    let reported = reported_reads(&fleet);
+    let serving = fleet
+        .alpha
+        .iter()
+        .find(|one| reported == [one.address.to_string()])
+        .unwrap();
+
+    // A write pause holds scripts back, but not the agent's CLIENT KILL.
+    assert!(serving.call(&["CLIENT", "PAUSE", "20000", "WRITE"]).is_ok());
+    let mut reader = TcpStream::connect(&listen).unwrap();
+    reader
+        .write_all(b"*4\r\n$4\r\nEVAL\r\n$8\r\nreturn 1\r\n$1\r\n1\r\n$3\r\nkey\r\n")
+        .unwrap();
+    wait_until("the read is in flight", SOON, || {
+        serving.call(&["INFO", "clients"]).text().contains("blocked_clients:1")
+    });
+    let (code, said) = drain(&fleet, serving, &[]);
+    assert_eq!(code, 0, "{said}");
+    let mut reply = String::new();
+    BufReader::new(reader).read_line(&mut reply).unwrap();
+    assert!(reply.starts_with("-ERR"), "this no longer fails: {reply}");
 }
 
 #[test]
