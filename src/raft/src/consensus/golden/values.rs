@@ -161,7 +161,7 @@ pub(super) fn commands() -> Vec<Command> {
         candidate: v4(2),
         run_id: run_id('b'),
         check: Default::default(),
-        gap_ms: None,
+        gap_ms: (kind == FailoverKind::Exited).then_some(20_000),
     };
     let mut commands = vec![
         Command::Noop,
@@ -201,6 +201,7 @@ pub(super) fn commands() -> Vec<Command> {
         open(FailoverKind::Operator),
         open(FailoverKind::Emptied),
         open(FailoverKind::Coordinated),
+        open(FailoverKind::Exited),
         Command::UndoFailover {
             group,
             on,
