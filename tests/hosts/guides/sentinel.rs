@@ -43,6 +43,8 @@ pub(crate) fn follow() {
 
     let stop = page.take("systemctl disable --now redis-sentinel");
     watchers.iter().for_each(|watcher| drop(watcher.types(&stop)));
+    let one = person.types(&(page.take("cfgserver group set orders-1 mode=manage") + " --dry-run"));
+    assert!(one.starts_with("Would set mode=manage"), "{one}");
     let plan = person.types(&page.take("cfgserver import --mode manage --to"));
     assert!(plan.contains("mode observe -> manage"), "{plan}");
     person.types(&page.take("cfgserver import --mode manage --apply --to"));
