@@ -226,7 +226,8 @@ impl Board {
     }
 
     /// Replaces the sighting of an instance. [`SightingChange::Significant`] marks the group dirty.
-    pub fn put_sighting(&self, group: GroupId, address: Address, sighting: Sighting, change: SightingChange) {
+    pub fn put_sighting(&self, group: GroupId, address: Address, mut sighting: Sighting, change: SightingChange) {
+        sighting.denies_config = self.denies_config(group, address);
         let judged = judgement(&sighting);
         let before = lock(&self.sightings).insert((group, address), sighting);
         if before.as_ref().map(judgement) != Some(judged) {
@@ -246,19 +247,29 @@ impl Board {
     /// Records the result of an instance's access check with the given credentials: the commands it
     /// denies to this node, and its ACL users.
     pub fn put_access_check(&self, group: GroupId, login: InstanceConnectInfo, reception: InstanceAccess) {
+        let address = login.address;
         if lock(&self.receptions).put(group, login, reception) {
-            self.permissions_changed(group);
+            self.permissions_changed(group, address);
         }
     }
 
     /// Removes the recorded access check (denied commands and ACL users) of an instance.
     pub fn forget_access_check(&self, group: GroupId, address: Address) {
         if lock(&self.receptions).forget(group, address) {
-            self.permissions_changed(group);
+            self.permissions_changed(group, address);
         }
     }
 
-    fn permissions_changed(&self, group: GroupId) {
+    /// Whether the last access check of an instance found denied what `confirming-replicas` needs.
+    pub fn denies_config(&self, group: GroupId, address: Address) -> bool {
+        lock(&self.receptions).denies_config(group, address)
+    }
+
+    fn permissions_changed(&self, group: GroupId, address: Address) {
+        let denies_config = self.denies_config(group, address);
+        if let Some(sighting) = lock(&self.sightings).get_mut(&(group, address)) {
+            sighting.denies_config = denies_config;
+        }
         self.lists.invalidate();
         self.mark_dirty(group);
     }

@@ -54,6 +54,33 @@ fn protect(lab: &Lab, group: &Group) -> Node {
     node
 }
 
+/// Starts a node, and adds the group with the setting, before anything is known about its instances.
+fn add_with_setting(lab: &Lab, group: &Group) -> Node {
+    let node = Cluster::start(lab, 1).nodes.remove(0);
+    let primary = address(group.members[0].port);
+    let settings = [
+        "--set",
+        "confirming-replicas=1",
+        "--set",
+        "down-after-milliseconds=1000",
+    ];
+    let (code, said) = run(&node, &[&["group", "add", GROUP, &primary][..], &settings].concat());
+    assert_eq!(code, 0, "{said}");
+    node
+}
+
+fn deny_config_set(redis: &Redis) {
+    assert!(redis.call(&["ACL", "SETUSER", "default", "-config|set"]).is_ok());
+}
+
+#[track_caller]
+fn wait_keys_seen(node: &Node) {
+    wait_until("the node has seen the key on every instance", FAILOVER, || {
+        let instances = status(node, &[GROUP])["instances"].clone();
+        instances.as_array().unwrap().iter().all(|one| one["keys"] == 1)
+    });
+}
+
 fn minimum(client: &mut Client) -> [String; 2] {
     ["min-replicas-to-write", "min-replicas-max-lag"]
         .map(|name| client.call(&["CONFIG", "GET", name]).field(name).unwrap().to_owned())
@@ -183,10 +210,7 @@ fn a_restarted_primary_gets_no_write_confirmed_while_a_replica_with_more_is_away
     let [primary, emptied, away] = [0, 1, 2].map(|at| group.members[at].port);
     let node = protect(&lab, &group);
     write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
-    wait_until("the node has seen the keys", FAILOVER, || {
-        let instances = status(&node, &[GROUP])["instances"].clone();
-        instances.as_array().unwrap().iter().all(|one| one["keys"] == 1)
-    });
+    wait_keys_seen(&node);
     group.at(away).freeze();
     [emptied, primary].into_iter().for_each(|port| group.at(port).kill());
     [primary, emptied]
@@ -203,19 +227,103 @@ fn a_restarted_primary_gets_no_write_confirmed_while_a_replica_with_more_is_away
     assert!(degraded.contains(&address(away)), "{degraded}");
 }
 
+/// No confirmed write should be lost. But a primary that restarts outside `cfgserver run` gets replicas before any node can look at it,
+/// and stock Redis has no way to start fenced. The frozen node stretches that moment.
+#[test]
+fn expected_failure_a_write_confirmed_just_after_the_primary_restarts_is_discarded() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start(&lab, GROUP, 2);
+    let [primary, _, late] = [0, 1, 2].map(|at| group.members[at].port);
+    let mut node = protect(&lab, &group);
+    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
+    wait_keys_seen(&node);
+    node.freeze();
+    // This replica fails to resynchronise, and so keeps the former writes.
+    assert!(group.at(late).call(&["CONFIG", "SET", "masterauth", "wrong"]).is_ok());
+    group.at(primary).kill();
+    group.at(primary).restart_empty();
+    write_confirmed(&mut group.at(primary).client().unwrap(), 10..11);
+    node.thaw();
+    assert_eq!(wait_successor(&node, primary), late);
+    let has = ["9", "10"].map(|number| group.at(late).call(&["SISMEMBER", "numbers", number]));
+    assert_eq!(has[0], Value::Integer(1));
+    assert_eq!(has[1], Value::Integer(0), "this no longer fails");
+}
+
+/// A switchover should be as fast as without the setting. But the old primary must first save that it has stepped down: restarted as a
+/// primary, it would still have its replicas and accept writes beside its successor.
+#[test]
+fn expected_failure_a_switchover_waits_for_one_more_config_rewrite() {
+    let Some(lab) = Lab::open() else { return };
+    let options = ["slowlog-log-slower-than 0", "slowlog-max-len 10000"];
+    let mut group = Group::start_with(&lab, GROUP, 1, &options);
+    let node = protect(&lab, &group);
+    switch_over(&node, &mut group);
+    let log = group.members[0].call(&["SLOWLOG", "GET", "10000"]);
+    let commands = Vec::from_iter(log.items().iter().rev().map(|entry| {
+        let words = entry.items()[3].items().iter().map(Value::text);
+        Vec::from_iter(words).join(" ")
+    }));
+    let saves_first = commands
+        .windows(2)
+        .any(|pair| pair == ["SLAVEOF 0.0.0.0 0", "CONFIG REWRITE"]);
+    assert!(saves_first, "this no longer fails: {commands:?}");
+}
+
+#[test]
+fn a_replica_that_denies_config_gets_no_switchover_and_is_the_last_choice_in_a_failover() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start(&lab, GROUP, 2);
+    let [primary, denying, other] = [0, 1, 2].map(|at| group.members[at].port);
+    assert!(
+        group
+            .at(denying)
+            .call(&["CONFIG", "SET", "replica-priority", "1"])
+            .is_ok()
+    );
+    deny_config_set(group.at(denying));
+    let node = add_with_setting(&lab, &group);
+    wait_until("the denial is known and the protection in force", FAILOVER, || {
+        let confirmed = &status(&node, &[GROUP])["confirmed-writes"];
+        confirmed["in-force"] == 1 && confirmed["degraded"].to_string().starts_with("\"CONFIG is denied")
+    });
+    let (code, said) = run(&node, &["switchover", GROUP, "--to", &address(denying)]);
+    assert!(code != 0 && said.contains("denies CONFIG"), "{said}");
+    assert_eq!(node.primary_of(GROUP), primary);
+
+    group.at(primary).kill();
+    assert_eq!(wait_successor(&node, primary), other);
+}
+
+#[test]
+fn turning_the_setting_off_warns_if_the_primary_keeps_its_minimum() {
+    let Some(lab) = Lab::open() else { return };
+    let group = Group::start(&lab, GROUP, 1);
+    let node = protect(&lab, &group);
+    let warning = format!("min-replicas-to-write stays on {}", address(group.members[0].port));
+    deny_config_set(&group.members[0]);
+    set(&mut node.client(), GROUP, SETTING, 0);
+    wait_until("status warns", SOON, || {
+        status(&node, &[GROUP])["warnings"].to_string().contains(&warning)
+    });
+
+    assert!(group.members[0].call(&["ACL", "SETUSER", "default", "+@all"]).is_ok());
+    wait_until("the primary has the defaults", FAILOVER, || {
+        has_defaults(&group.members[0])
+    });
+    let (code, said) = run(&node, &["group", "set", GROUP, "down-after-milliseconds=10"]);
+    assert!(
+        code == 0 && said.contains("Warning: down-after-milliseconds 10 counts as"),
+        "{said}"
+    );
+}
+
 #[test]
 fn status_names_the_instances_that_deny_config_once_the_setting_is_on() {
     let Some(lab) = Lab::open() else { return };
     let mut group = Group::start(&lab, GROUP, 1);
-    let deny = |redis: &Redis| assert!(redis.call(&["ACL", "SETUSER", "default", "-config|set"]).is_ok());
-    deny(&group.members[1]);
-    let node = Cluster::start(&lab, 1).nodes.remove(0);
-    let primary = address(group.members[0].port);
-    let (code, said) = run(
-        &node,
-        &["group", "add", GROUP, &primary, "--set", "confirming-replicas=1"],
-    );
-    assert_eq!(code, 0, "{said}");
+    deny_config_set(&group.members[1]);
+    let node = add_with_setting(&lab, &group);
     let wait_for_cause = |cause: &str| {
         wait_until(cause, FAILOVER, || {
             status(&node, &[GROUP])["confirmed-writes"]["degraded"]
@@ -227,7 +335,7 @@ fn status_names_the_instances_that_deny_config_once_the_setting_is_on() {
     wait_until("the protection is in force", SOON, || {
         status(&node, &[GROUP])["confirmed-writes"]["in-force"] == 1
     });
-    deny(&group.members[0]);
+    deny_config_set(&group.members[0]);
     group.members[1].kill();
     wait_for_cause("the primary denies CONFIG");
 }

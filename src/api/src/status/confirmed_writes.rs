@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::{FleetLookup as _, awaited_confirmers};
 use cfgserver_model::text::{count, count_have};
-use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, RequiredCommand, Sighting, Verdict};
+use cfgserver_model::{Address, Durability, Group, GroupName, MinimumProblem, Sighting, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::findings::finding;
@@ -55,7 +55,7 @@ impl ConfirmedWrites {
                  (accept-loss-after-milliseconds)",
                 awaited.join(" or ")
             ),
-            None => degraded(record, asked, &awaited, &denying_replicas(sources, group)),
+            None => degraded(record, asked, &awaited, &denying_replicas(group, seen)),
         };
         Some(Self {
             asked,
@@ -75,11 +75,10 @@ fn has_restarted(group: &Group, record: &Durability, seen: &BTreeMap<Address, Si
 }
 
 /// Returns the replicas whose promotion would end the protection.
-fn denying_replicas(sources: &StatusInput<'_>, group: &Group) -> Vec<String> {
-    let needed = [RequiredCommand::CONFIG_GET, RequiredCommand::CONFIG_SET];
-    let refused = sources.sightings.refused(group).into_iter();
-    let denying = refused
-        .filter(|(address, commands)| *address != group.primary && needed.iter().any(|one| commands.contains(one)));
+fn denying_replicas(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<String> {
+    let denying = group
+        .replicas()
+        .filter(|(address, _)| seen.get(address).is_some_and(|seen| seen.denies_config));
     denying.map(|(address, _)| address.to_string()).collect()
 }
 

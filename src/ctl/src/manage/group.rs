@@ -232,6 +232,14 @@ pub(super) async fn existing(nodes: &ClusterClient, name: &str) -> anyhow::Resul
     find(nodes, name).await?.ok_or_else(missing)
 }
 
+/// Returns the warnings in a reply to `SENTINEL MASTER`.
+fn warnings(entry: &Reply) -> Vec<String> {
+    let fields = Fields::parse(entry).ok();
+    let all = fields.as_ref().and_then(|fields| fields.get("warning"));
+    let each = all.unwrap_or_default().split_terminator("; ");
+    each.map(str::to_owned).collect()
+}
+
 /// Whether an entry of `SENTINEL MASTER` or `SENTINEL REPLICAS` is the instance at `place`.
 fn is_at(entry: &Reply, place: &HostPort) -> bool {
     Fields::parse(entry).is_ok_and(|fields| {
@@ -433,7 +441,7 @@ pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> 
     let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
     run_command(nodes, async {
         let settings = Assignments::of(&options.settings, &options.login)?;
-        existing(nodes, name).await?;
+        let known = warnings(&existing(nodes, name).await?);
         change
             .send(&Vec::from_iter(
                 ["SENTINEL", "SET", name].into_iter().chain(settings.words()),
@@ -445,8 +453,16 @@ pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> 
         };
         let document = json!({ "group": name, "settings": settings.to_json(), "problem": problem });
         change.report(document, ["Set", "set"], &format!("{} for {name}", settings.to_text()));
-        problem.iter().for_each(|problem| change.tell(problem));
-        Ok(if problem.is_some() { EXIT_PENDING } else { EXIT_OK })
+        if let Some(problem) = problem {
+            change.tell(&problem);
+            return Ok(EXIT_PENDING);
+        }
+        // The change is made, so a failure to read the group again is not the command's failure.
+        let current = existing(nodes, name).await.map(|entry| warnings(&entry));
+        for warning in current.iter().flatten().filter(|warning| !known.contains(warning)) {
+            change.tell(&format!("Warning: {warning}"));
+        }
+        Ok(EXIT_OK)
     })
 }
 

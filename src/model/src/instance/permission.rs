@@ -48,6 +48,8 @@ impl RequiredCommand {
         "CONFIG GET timeout",
         Some("nothing is known of min-replicas-to-write before a drain"),
     );
+    /// What the leader needs on a primary with `confirming-replicas`.
+    pub const FOR_MINIMUM: [Self; 2] = [Self::CONFIG_GET, Self::CONFIG_SET];
 
     /// All required commands except `MULTI`, most important first.
     pub const PROBED: [Self; 12] = [

@@ -282,6 +282,8 @@ pub struct Sighting {
     pub refused: bool,
     /// `CONFIG GET save` is not empty; `None` if the instance has not answered that.
     pub has_save_points: Option<bool>,
+    /// The last access check found one of [`crate::RequiredCommand::FOR_MINIMUM`] denied.
+    pub denies_config: bool,
     /// The reply of the current process to `CONFIG GET dir`.
     pub dir: DataDir,
     /// Until when the instance had the latest writes, and since when it is available.

@@ -73,6 +73,12 @@ impl AccessChecks {
             .collect_map()
     }
 
+    /// Whether an instance denies what `confirming-replicas` needs.
+    pub(super) fn denies_config(&self, group: GroupId, address: Address) -> bool {
+        let check = self.refused.get(&group).and_then(|members| members.get(&address));
+        check.is_some_and(|(_, refused)| RequiredCommand::FOR_MINIMUM.iter().any(|one| refused.contains(one)))
+    }
+
     /// Returns, for each member, the primary's ACL users that the member lacks.
     pub(super) fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
         let members = self.logins.get(&group.id);

@@ -22,7 +22,8 @@ const CHECK_INTERVAL_MS: DurationMs = 300_000;
 /// Retry interval for an instance that refuses to list its users. Each attempt adds a denial to its
 /// ACL log.
 const USER_LIST_RETRY_MS: DurationMs = 6 * 3_600_000;
-/// Backoff before rechecking an instance that did not answer or lacks some of its primary's users.
+/// Backoff before rechecking an instance that did not answer, lacks some of its primary's users, or denies what
+/// `confirming-replicas` needs.
 const RETRY_MS: DurationMs = 15_000;
 /// Timeout for an instance's reply.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -55,7 +56,8 @@ struct AccessCheckSchedule {
 
 impl AccessCheckSchedule {
     /// Syncs the schedule with a group's current members, and returns the removed ones. An instance
-    /// is checked immediately if its run id, credentials or renamed commands changed.
+    /// is checked immediately if its run id, credentials or renamed commands changed, or `confirming-replicas`
+    /// was turned on or off.
     fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<InstanceKey> {
         let members = group.into_iter().flat_map(|group| {
             let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
@@ -75,7 +77,11 @@ impl AccessCheckSchedule {
             // Check again after a restart too: the new process may lack users that were never persisted.
             let checked = |group: &Group| {
                 let process = group.members.get(&place.1).map(|member| member.run_id.clone());
-                (process, InstanceConnectInfo::new(place.1, &group.config))
+                (
+                    process,
+                    InstanceConnectInfo::new(place.1, &group.config),
+                    group.manages_minimum(),
+                )
             };
             match self.targets.get_mut(&place) {
                 Some((known, _)) if checked(known) == checked(group) => *known = group.clone(),
@@ -180,8 +186,11 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
             }
             shared.board.put_access_check(place.0, target.clone(), reception);
             let state = shared.board.state();
-            let lacking = state.group(place.0).map(|group| shared.board.lacking_logins(group));
-            if lacking.is_some_and(|lacking| lacking.contains_key(&place.1)) {
+            let awaits_correction = state.group(place.0).is_some_and(|group| {
+                shared.board.lacking_logins(group).contains_key(&place.1)
+                    || group.durability.is_some() && shared.board.denies_config(place.0, place.1)
+            });
+            if awaits_correction {
                 rounds.reschedule(place, now.plus(RETRY_MS));
             }
         }

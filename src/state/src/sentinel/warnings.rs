@@ -46,6 +46,19 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
     }));
     if group.manages_minimum() {
         warnings.extend(about_confirmed_writes(group, seen));
+    } else if let Some(record) = &group.durability {
+        let denies = |address: &Address| {
+            refused
+                .get(address)
+                .is_some_and(|all| all.contains(&RequiredCommand::CONFIG_SET))
+        };
+        let stuck = Vec::from_iter(record.configured.iter().copied().filter(denies));
+        warnings.extend((!stuck.is_empty()).then(|| {
+            format!(
+                "min-replicas-to-write stays on {} although confirming-replicas is off, until CONFIG SET is permitted there",
+                first(&stuck)
+            )
+        }));
     }
     warnings
 }
@@ -73,7 +86,7 @@ fn about_confirmed_writes(group: &Group, seen: &dyn Sightings) -> impl Iterator<
 
 /// Returns why a group cannot have `confirming-replicas`, if an instance is known to deny `CONFIG`.
 pub fn config_denied(seen: &dyn Sightings, group: &Group) -> Option<String> {
-    let needed = [RequiredCommand::CONFIG_GET, RequiredCommand::CONFIG_SET];
+    let needed = RequiredCommand::FOR_MINIMUM;
     let denies = |(address, commands): (Address, Vec<RequiredCommand>)| {
         Some((address, commands.into_iter().find(|one| needed.contains(one))?))
     };

@@ -3,6 +3,7 @@
 //! | blocker | blocks a failover | blocks a switchover |
 //! |---|---|---|
 //! | it would evict keys or reject writes as primary | no, but it ranks last | yes |
+//! | it denies `CONFIG`, and the group has `confirming-replicas` | no, but it ranks last | yes |
 //! | replicas in other regions could not replicate from its release | no | yes |
 //!
 //! A primary that restarted with slightly less data is preferred to a replica that would keep fewer
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use cfgserver_model::{Address, InstanceInfo, KeyCount, MissingKeys};
 
 use crate::planner::candidates::eligibility::Ineligible;
-use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
+use crate::planner::candidates::promotion_risk::{PromotionRisk, ends_protection, promotion_risk, too_little_memory};
 use crate::planner::candidates::release::stranded_replica;
 use crate::planner::candidates::selection::SelectionPurpose;
 use crate::planner::data::missing_keys::missing;
@@ -43,6 +44,8 @@ pub(super) fn check(
         None => too_little_memory(info, primary).map(Ineligible::TooLittleMemory),
     });
     if purpose.is_switchover() {
+        faults
+            .extend(ends_protection(builder.input, address).then_some(Ineligible::Risky(PromotionRisk::DeniesConfig)));
         faults.extend(copies_left_behind(builder, purpose, address, info));
     }
     match faults.len() {

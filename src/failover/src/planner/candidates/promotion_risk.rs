@@ -1,15 +1,17 @@
-//! Detects replicas that would reject writes or evict keys once promoted. These problems stay
+//! Detects replicas that would reject writes, evict keys or protect no confirmed write once promoted. These problems stay
 //! hidden on a replica, which ignores `maxmemory`, failed saves and `min-replicas-to-write`.
 
 use std::fmt;
 
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{InstanceInfo, MemorySizes, ORDINARY_PART};
+use cfgserver_model::{Address, InstanceInfo, MemorySizes, ORDINARY_PART};
+
+use crate::planner::PlannerInput;
 
 /// Free memory below 1/N of `maxmemory` counts as full, because writes soon use it up.
 const HEADROOM_PART: u64 = 16;
 
-/// Why a replica would refuse writes, or drop keys, as the primary.
+/// Why a replica would refuse writes, drop keys or protect no confirmed write as the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PromotionRisk {
     /// The data nearly fills or exceeds the replica's `maxmemory`.
@@ -24,10 +26,12 @@ pub enum PromotionRisk {
     /// The replica's last RDB save failed. This matters only if it saves automatically (`save`,
     /// `stop-writes-on-bgsave-error`).
     SnapshotFailed,
+    /// The group has `confirming-replicas`, and the replica denies the commands with which the leader keeps it in force.
+    DeniesConfig,
 }
 
 impl PromotionRisk {
-    /// Whether INFO alone proves the risk, without checking the configuration.
+    /// Whether the risk is proven without checking the configuration.
     pub fn is_certain(self) -> bool {
         self != Self::SnapshotFailed
     }
@@ -41,6 +45,9 @@ impl fmt::Display for PromotionRisk {
                 "has a maxmemory of {}, which is less than the primary has, and uses {}",
                 data_size(*limit),
                 data_size(*used)
+            ),
+            Self::DeniesConfig => f.write_str(
+                "denies CONFIG GET or CONFIG SET, so its promotion would end the protection of confirming-replicas: permit them there",
             ),
             Self::AofFailed => {
                 f.write_str("cannot write its append-only file, so it would refuse writes: its log says why")
@@ -112,6 +119,12 @@ pub fn promotion_risk(replica: &InstanceInfo, primary: Option<&InstanceInfo>) ->
         return Some(PromotionRisk::AofFailed);
     }
     is_worse(|info| info.snapshot_failed).then_some(PromotionRisk::SnapshotFailed)
+}
+
+/// Whether the promotion of this replica would end a protection of confirmed writes that the current primary can have.
+pub(super) fn ends_protection(input: &PlannerInput<'_>, replica: Address) -> bool {
+    let denies = |address| input.sightings.get(&address).is_some_and(|seen| seen.denies_config);
+    input.group.manages_minimum() && denies(replica) && !denies(input.group.primary)
 }
 
 #[cfg(test)]

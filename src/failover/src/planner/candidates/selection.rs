@@ -15,7 +15,7 @@ use cfgserver_model::{
 
 use crate::planner::adopt::primary_as_replica;
 use crate::planner::candidates::eligibility::Ineligible;
-use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
+use crate::planner::candidates::promotion_risk::{ends_protection, promotion_risk, too_little_memory};
 use crate::planner::candidates::release::needs_upgrade;
 use crate::planner::candidates::{home, leading};
 use crate::planner::data::age::{self, Gap};
@@ -173,6 +173,8 @@ struct Rank {
     drained: bool,
     /// The replica is outside the region where the primary should be.
     abroad: bool,
+    /// After the replica's promotion, no confirmed write would be protected and no automatic failover would follow.
+    ends_protection: bool,
     /// While the primary is healthy: the replica would reject writes or evict keys once promoted.
     hindered_by_plan: bool,
     /// While the primary is healthy: the number of instances too old to replicate from this one.
@@ -433,6 +435,7 @@ fn rank(
         most: std::cmp::Reverse(most),
         drained: input.fleet.is_drained(address),
         abroad: (!purpose.stays_home() || home::taken_over_by(builder).is_some()) && home::is_abroad(builder, address),
+        ends_protection: ends_protection(input, address),
         hindered_by_plan: is_planned && is_hindered,
         left_behind_by_plan: if is_planned { left_behind } else { 0 },
         priority: priority(member, info),
