@@ -37,6 +37,7 @@ def main() -> int:
         except Failure as failure:
             report(name, str(failure), is_ok=False)
             print(run("kubectl", "get", "pods", "--output=wide"))
+            print(run("kubectl", "get", "events", "--field-selector=type=Warning", "--sort-by=lastTimestamp")[-4000:])
             print(run("kubectl", "logs", "--selector=app.kubernetes.io/name=cfgserver", "--prefix", "--tail=15", "--ignore-errors", codes=(0, 1)))
         clear()
     return 1 if failures else 0

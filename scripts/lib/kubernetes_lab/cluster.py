@@ -125,14 +125,21 @@ def start_worker(folder: Path, config: str) -> None:
 
 def create_volumes() -> None:
     """Each volume is used once: a deleted claim does not get its data back."""
+    # The scheduler binds the claims, as with most providers. Before Kubernetes 1.35, it can miss that another controller has bound one,
+    # and then leaves the pod Pending for five minutes: https://github.com/kubernetes/kubernetes/issues/93552
+    storage_class = {
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
+        "metadata": {"name": "lab", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "volumeBindingMode": "WaitForFirstConsumer",
+    }
     volumes = []
     for number in range(VOLUMES):
         path = Path(f"volumes/{number}").absolute()
         path.mkdir(parents=True)
         path.chmod(0o777)
-        spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": str(path)}}
+        spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "lab", "hostPath": {"path": str(path)}}
         volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": f"volume-{number}"}, "spec": spec})
-    run("kubectl", "create", "--filename=-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": volumes}))
+    run("kubectl", "create", "--filename=-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": [storage_class, *volumes]}))
 
 
 def start_cluster(folder: Path) -> None:
