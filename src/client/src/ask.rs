@@ -195,6 +195,13 @@ impl NodeClient {
         }
     }
 
+    /// Sends a request that the caller can do without. Unlike [`Self::query`], it also returns as a refusal that the node lacks the
+    /// command, or denies it to this user.
+    pub async fn query_optional(&mut self, words: &[&str], limit: Duration) -> anyhow::Result<NodeResult<Reply>> {
+        let replies = self.link.call(&[request(words)], limit).await?;
+        Ok(answer(replies.into_iter().next().context("no reply")?))
+    }
+
     /// Sends a request, retrying while the node catches up, and deserializes the JSON reply. `what`
     /// is the context for parse errors.
     pub async fn query_document<T: DeserializeOwned>(

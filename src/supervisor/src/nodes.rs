@@ -162,8 +162,12 @@ impl<'a> Nodes<'a> {
 
     /// Asks the leader for the instance's role; `None` if the nodes do not know that command, or do not permit it.
     pub(crate) async fn start_role(&mut self, report: &StartReport) -> anyhow::Result<Option<StartRole>> {
-        let (config, report) = (self.config, serde_json::to_string(report)?);
-        match parse_document(self.change(&["CFG", "START", config.group.as_str(), &report]).await?)? {
+        let report = serde_json::to_string(report)?;
+        let mut node = self.connect().await?;
+        let words = ["CFG", "START", self.config.group.as_str(), &report];
+        let reply = node.query_optional(&words, CHANGE_TIMEOUT).await?;
+        self.connection = Some(node);
+        match parse_document(reply)? {
             Ok(role) => Ok(Some(role)),
             Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::UnknownSubcommand => Ok(None),
             Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::NotPermitted => {

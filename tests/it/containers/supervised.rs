@@ -1,6 +1,7 @@
 //! `cfgserver run` with plain processes. Each one has a hosts file of its own, so that names can move and be stale.
 
 mod changes;
+mod earlier_nodes;
 mod failures;
 mod moving_in;
 pub(crate) mod pods;

@@ -3,34 +3,18 @@
 //! `scripts/lib/releases` builds the programs of earlier releases; `CFGSERVER_TEST_RELEASES` is their folder.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cfgserver_test_support::{
-    Client, Cluster, Group, Lab, Node, SOON, Value, now, number_from_environment, program, wait_until,
+    Client, Cluster, Group, Lab, Node, SOON, Value, now, number_from_environment, program, released, wait_until,
 };
 
 const DOWN_AFTER: Duration = Duration::from_millis(1_000);
 /// How long a client waits for one node.
 const PATIENCE: Duration = Duration::from_millis(500);
-
-/// The program of an earlier release, or `None` after saying that there is none here.
-fn released(version: &str) -> Option<String> {
-    let Ok(folder) = std::env::var("CFGSERVER_TEST_RELEASES") else {
-        eprintln!("skipped: only scripts/test --all builds earlier releases");
-        return None;
-    };
-    let program = Path::new(&folder).join(format!("cfgserver-{version}"));
-    if !program.exists() {
-        // The script has warned: a clone without history has no sources of earlier releases.
-        eprintln!("skipped: there is no {}", program.display());
-        return None;
-    }
-    Some(program.to_string_lossy().into_owned())
-}
 
 /// A client that knows all nodes, and looks groups up without a break.
 struct Lookups {
@@ -141,6 +125,10 @@ fn replace_all(cluster: &mut Cluster, program: &str, groups: &mut [Group], looku
         for (group, (primary, since)) in groups.iter_mut().skip(at).step_by(count).zip(dead) {
             let port = group.members[primary].port;
             took.push(lookups.wait_switched(&group.name, port, since));
+            // Another node may have answered that lookup, while this one is still catching up.
+            wait_until("the replaced node names the new primary", SOON, || {
+                ![0, port].contains(&cluster.nodes[at].primary_of(&group.name))
+            });
             group.members[primary].restart();
         }
         for group in groups.iter_mut().skip(at).step_by(count) {

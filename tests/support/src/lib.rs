@@ -42,7 +42,7 @@ pub use cluster::Cluster;
 pub use contents::{conflicting_write, contents, differences};
 pub use folders::Folders;
 pub use group::Group;
-pub use node::{Node, NodeOptions, cfgserver, program, shown, without_settings};
+pub use node::{Node, NodeOptions, cfgserver, program, released, shown, without_settings};
 pub use ports::reserved_port;
 pub use process::Process;
 pub use redis::{Redis, SENTINEL_PERMISSIONS, release};

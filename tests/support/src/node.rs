@@ -356,6 +356,21 @@ pub fn program() -> String {
     })
 }
 
+/// The program of an earlier release, or `None` after saying that there is none here.
+pub fn released(version: &str) -> Option<String> {
+    let Ok(folder) = std::env::var("CFGSERVER_TEST_RELEASES") else {
+        eprintln!("skipped: only scripts/test --all builds earlier releases");
+        return None;
+    };
+    let program = Path::new(&folder).join(format!("cfgserver-{version}"));
+    if !program.exists() {
+        // The script has warned: a clone without history has no sources of earlier releases.
+        eprintln!("skipped: there is no {}", program.display());
+        return None;
+    }
+    Some(program.to_string_lossy().into_owned())
+}
+
 /// The exit code of a program, and everything that it printed.
 pub fn shown(output: &Output) -> (i32, String) {
     let text = [output.stdout.as_slice(), &output.stderr].concat();

@@ -184,9 +184,7 @@ pub(crate) async fn remaining_work_with_retry(nodes: &ClusterClient) -> anyhow::
         let is_late = clock.now().since(since) >= UNREACHABLE_TIMEOUT_MS;
         match remaining_work(nodes, None).await {
             Ok(Ok(status)) => return Ok(status),
-            Ok(Err(refusal)) if is_late || ErrorReplyKind::of(&refusal) == ErrorReplyKind::NotPermitted => {
-                bail!(refusal)
-            }
+            Ok(Err(refusal)) if is_late => bail!(refusal),
             Err(error) if is_late => return Err(error),
             Ok(Err(_)) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }

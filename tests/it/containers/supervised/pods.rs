@@ -45,23 +45,32 @@ fn name(pod: usize) -> String {
     format!("shop-{pod}.test")
 }
 
+/// Writes a script that runs a program with the hosts file of the test, and returns its path.
+fn with_own_hosts(lab: &Lab, name: &str, program: &str) -> String {
+    let folder = lab.folder().display();
+    let script = format!(
+        "#!/bin/sh\nexec unshare --user --map-root-user --mount sh -ec \
+         'for file in hosts nsswitch.conf; do mount --bind {folder}/$file /etc/$file; done; exec \"$@\"' sh {program} \"$@\"\n"
+    );
+    let wrapper = lab.folder().join(name);
+    fs::write(&wrapper, script).unwrap();
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+    wrapper.display().to_string()
+}
+
 impl Pods {
     pub(crate) fn prepare(count: usize) -> Option<Self> {
         Self::with_node_options(count, &[])
     }
 
     pub(crate) fn with_node_options(count: usize, more: &[&str]) -> Option<Self> {
+        Self::with_node(count, &program(), more)
+    }
+
+    /// The node runs this program, and the pods run the current one.
+    pub(crate) fn with_node(count: usize, node_program: &str, more: &[&str]) -> Option<Self> {
         let lab = Lab::open().filter(|_| has_program("unshare"))?;
-        let folder = lab.folder().display();
         fs::write(lab.folder().join("nsswitch.conf"), "hosts: files\n").unwrap();
-        let script = format!(
-            "#!/bin/sh\nexec unshare --user --map-root-user --mount sh -ec \
-             'for file in hosts nsswitch.conf; do mount --bind {folder}/$file /etc/$file; done; exec \"$@\"' sh {} \"$@\"\n",
-            program()
-        );
-        let wrapper = lab.folder().join("cfgserver");
-        fs::write(&wrapper, script).unwrap();
-        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
         let options = NodeOptions {
             id: 1,
             port: lab.port(),
@@ -73,7 +82,7 @@ impl Pods {
         let mut pods = Self {
             pods: Vec::new(),
             node: Node::new(&lab, options),
-            program: wrapper.display().to_string(),
+            program: with_own_hosts(&lab, "cfgserver", &program()),
             ports: [(); 3].map(|()| lab.port()),
             addresses_used: 0,
             password: REDIS_PASSWORD.to_owned(),
@@ -84,7 +93,8 @@ impl Pods {
             pods.add();
         }
         pods.node.add_words(more);
-        pods.node.run_program(&pods.program);
+        pods.node
+            .run_program(&with_own_hosts(&pods.lab, "cfgserver-node", node_program));
         pods.node.log_in_as("default", NODE_PASSWORD);
         pods.node.start();
         Some(pods)
