@@ -44,9 +44,35 @@ pub(super) fn get<T: DeserializeOwned>(dir: &Path, name: &str) -> io::Result<Opt
 /// exist.
 #[cfg(feature = "rocksdb")]
 pub(super) fn take<T: DeserializeOwned>(dir: &Path, name: &str) -> io::Result<Option<T>> {
-    let content = get(dir, name);
-    match fs::remove_file(dir.join(name)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => content,
+    // Claim the file first. Otherwise one that arrives after the read is removed unread, and its sender can withdraw one that was read.
+    let claimed = format!("{name}.taken");
+    match fs::rename(dir.join(name), dir.join(&claimed)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        renamed => renamed?,
+    }
+    let content = get(dir, &claimed);
+    fs::remove_file(dir.join(claimed))?;
+    content
+}
+
+#[cfg(all(test, feature = "rocksdb"))]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_arrives_while_its_reader_polls_is_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path();
+        for number in 0..200 {
+            std::thread::scope(|scope| {
+                let writer = scope.spawn(|| put(dir, "CFGSERVER-TEST", &number).unwrap());
+                let mut taken = None;
+                while taken.is_none() && !writer.is_finished() {
+                    taken = take(dir, "CFGSERVER-TEST").unwrap();
+                }
+                assert_eq!(taken.or_else(|| take(dir, "CFGSERVER-TEST").unwrap()), Some(number));
+            });
+        }
     }
 }
