@@ -19,6 +19,11 @@ pub(crate) use sweep::first_failure;
 
 use crate::record::{Coverage, Story};
 
+/// A thread that can run any simulator. `full` nests whole nodes in one stack, and in the test build their frames are large.
+fn simulation_thread() -> std::thread::Builder {
+    std::thread::Builder::new().stack_size(16 << 20)
+}
+
 /// What the runner needs to know about a simulator.
 pub(crate) struct Simulator {
     /// Its name in tests and in the manual.

@@ -85,12 +85,13 @@ impl<'a> Sweep<'a> {
         };
         std::thread::scope(|scope| {
             for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-                scope.spawn(|| {
+                let work = || {
                     while let Some(seed) = next() {
                         let run = self.run_seed(seed);
                         report.lock().unwrap().add(seed, run);
                     }
-                });
+                };
+                super::simulation_thread().spawn_scoped(scope, work).unwrap();
             }
         });
         let mut report = report.into_inner().unwrap();

@@ -3,7 +3,7 @@
 use libtest_mimic::{Failed, Trial};
 
 use super::sweep::Sweep;
-use super::{Simulator, self_test};
+use super::{Simulator, self_test, simulation_thread};
 use crate::{SIMULATORS, expected_failures};
 
 pub(crate) fn all() -> Vec<Trial> {
@@ -13,23 +13,30 @@ pub(crate) fn all() -> Vec<Trial> {
     for simulator in SIMULATORS {
         let name = |test: &str| format!("sim::{}::{test}", simulator.name);
         trials.extend([
-            Trial::test(name("sweep"), || sweep(simulator)),
-            Trial::test(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
-            Trial::test(name("the_manual_states_its_seeds"), || check_manual(simulator)),
+            test_in_thread(name("sweep"), || sweep(simulator)),
+            test_in_thread(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
+            test_in_thread(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
     }
     trials.extend(expected_failures::ALL.iter().map(|known| {
         let name = format!("sim::{}::expected_failure_{}", known.simulator.name, known.seed);
-        Trial::test(name, || Ok(known.check()?))
+        test_in_thread(name, || Ok(known.check()?))
     }));
     trials.extend(self_test::TESTS.iter().map(|test| trial("runner", *test)));
     trials.extend(crate::full::model_tests().map(|test| trial("full::model", test)));
     trials
 }
 
+fn test_in_thread(name: String, test: impl FnOnce() -> Result<(), Failed> + Send + 'static) -> Trial {
+    Trial::test(name, || {
+        let result = simulation_thread().spawn(test)?.join();
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
 fn trial(module: &str, (sentence, test): (&str, fn())) -> Trial {
     let name = sentence.to_lowercase().replace(',', "").replace(' ', "_");
-    Trial::test(format!("sim::{module}::{name}"), move || {
+    test_in_thread(format!("sim::{module}::{name}"), move || {
         test();
         Ok(())
     })
