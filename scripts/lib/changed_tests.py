@@ -22,15 +22,17 @@ def users_of(folder: str) -> set[str]:
     return {other for other, files in sources.items() if any(f"crate::{folder}::" in file.read_text() for file in files)}
 
 
-# The suites, or modules of tests/it, that a path affects, beside the tests of its crate and that crate's dependants. Every pattern that matches counts, and a
+# The suites, or their modules, that a path affects, beside the tests of its crate and that crate's dependants. Every pattern that matches counts, and a
 # path that matches none affects everything.
 AFFECTS = {
-    r"src/agent/": {"proxies", "regions::local_reads", "core::coordinated_real::drained"},
+    r"src/agent/": {"proxies", "regions::local_reads", "core::coordinated_real::drained", "hosts::guides"},
     r"src/keeper/": {"regions"},
     r"src/relay/": {"regions", "sim"},
-    r"src/supervisor/": {"containers"},
+    r"src/supervisor/": {"containers", "core::confirmed_writes"},
     r"src/fake-fleet/": {"core"},
     r"src/ctl/": {"tools"},
+    r"src/ctl/src/manage": {"core::confirmed_writes", "hosts::guides"},
+    r"src/ctl/src/(fleet_file|status)": {"hosts::guides", "clients::ansible", "redis_cluster::shapes"},
     r"src/ctl/src/changes": {"core::coordinated_real::(by_command|drained)"},
     r"src/ctl/src/changes(\.rs|/(run|options))": {"proxies", "redis_cluster", "regions"},
     r"src/ctl/src/lost": {"core::lost_writes", "regions"},
@@ -42,7 +44,7 @@ AFFECTS = {
     r"tests/hosts/": {"hosts"},
     r"tests/clients/": {"clients", "regions"},
     r"(docs/|README\.md$)": {"tools", "core", "hosts"},
-    r"docs/operations/ansible\.md": {"clients"},
+    r"docs/(operations/ansible|security/authentication)\.md": {"clients"},
     r"docs/internals/testing\.md": {"sim"},
     **{rf"tests/it/{folder}[/.]": {folder} | users_of(folder) for folder in FOLDERS},
 }
@@ -72,6 +74,14 @@ def with_dependants(crates: Iterable[str], above: dict[str, set[str]]) -> set[st
     return found
 
 
+def term_for(suite: str) -> str:
+    """Returns the nextest filter for a suite, or for some of its modules."""
+    binary, _, module = suite.partition("::")
+    if binary not in BINARIES:
+        return f"binary_id(cfgserver::it) & test(/^{suite}/)"
+    return f"binary(={binary}) & test(/^{module}/)" if module else f"binary(={binary})"
+
+
 def main() -> None:
     above = dependants()
     suites: set[str] = set()
@@ -91,11 +101,13 @@ def main() -> None:
     # The tests of these two are the suites.
     selectable = set(above) - {"cfgserver", "cfgserver-sim"}
     terms = [f"package(={crate})" for crate in sorted(crates & selectable)]
-    terms += [f"binary_id(cfgserver::it) & test(/^{module}/)" for module in sorted(ALWAYS | (suites - set(BINARIES)))]
-    terms += [f"binary(={binary})" for binary in BINARIES if binary in suites]
-    for what, names in [("whole suites", SUITES - suites), ("crates", selectable - crates)]:
-        left_out = ", ".join(sorted(name.removeprefix("cfgserver-") for name in names))
-        print(f"{what} left out: {left_out or 'none'}", file=sys.stderr)
+    terms += [term_for(suite) for suite in sorted(ALWAYS | suites)]
+    for what, names in [
+        ("selected, beside the checks of the whole program", suites | (crates & selectable)),
+        ("left out, apart from those, of the tests with real processes and the simulators", SUITES - suites),
+        ("left out, of the crates' own tests", selectable - crates),
+    ]:
+        print(f"{what}: {', '.join(sorted(names)) or 'nothing'}", file=sys.stderr)
     print(" | ".join(f"({term})" for term in terms))
     print("yes" if "sim" in suites else "no")
 
