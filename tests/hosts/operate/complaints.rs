@@ -64,6 +64,7 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
         (!glance.is_ok()).then(|| format!("node {} says {}", node.id, glance.problems()))
     });
     of_status
+        .or_else(|| fleet.proxies.iter().find_map(|proxy| proxy.ring_complaint(fleet)))
         .or_else(|| fleet.proxies.iter().find_map(Proxy::read_complaint))
         .or_else(|| {
             fleet

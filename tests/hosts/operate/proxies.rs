@@ -176,6 +176,16 @@ impl Proxy {
         })
     }
 
+    /// Complains while the proxy has yet to restart with the servers of the fleet file.
+    pub(crate) fn ring_complaint(&self, fleet: &Fleet) -> Option<String> {
+        let file = self.starts().pop().unwrap_or_default();
+        fleet.file.pools.iter().find_map(|(name, pool)| {
+            let running = proxy_starts::server_names(&file, name);
+            let wanted = pool.servers.iter().map(|(server, _)| server.clone()).collect();
+            (running != wanted).then(|| format!("{} runs {name} with the servers {running:?}", self.host.name))
+        })
+    }
+
     pub(crate) fn restarts(&self) -> Restarts {
         Restarts::read(&self.folder)
     }

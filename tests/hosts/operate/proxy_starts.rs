@@ -1,5 +1,6 @@
 //! The starts of a proxy, each with its file. A proxy that follows names is restarted only when its ring or a port changes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -39,6 +40,17 @@ pub(crate) fn read(folder: &Path) -> Vec<(String, String)> {
     starts
         .map(|(agent, file)| (agent.to_owned(), file.to_owned()))
         .collect()
+}
+
+/// The names of a pool's servers in a file.
+pub(crate) fn server_names(file: &str, pool: &str) -> BTreeSet<String> {
+    let section = file
+        .lines()
+        .skip_while(|line| line.trim_end() != format!("{pool}:"))
+        .skip(1);
+    let section = Vec::from_iter(section.take_while(|line| line.starts_with(' '))).join("\n");
+    let names = ring(&section).into_iter().filter_map(|server| server.split_once(' '));
+    names.map(|(_, name)| name.to_owned()).collect()
 }
 
 /// `PORT:WEIGHT NAME` of each server in a file.
