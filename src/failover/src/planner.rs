@@ -55,7 +55,7 @@ pub use candidates::eligibility::Ineligible;
 pub use candidates::joining::{DataSafety, IncomingData, InstanceCapacity, capacity_blockers, weaker_settings};
 pub use candidates::leading::blocker_after_catch_up;
 pub use candidates::local_candidates::{eligible_replicas, needs_candidate};
-pub use candidates::promotion_risk::{PromotionRisk, promotion_risk};
+pub use candidates::promotion_risk::{PromotionRisk, ends_protection, promotion_risk};
 pub use candidates::release::{needs_upgrade, rdb_incompatibility, stranded_replica};
 pub use candidates::selection::{Selection, SelectionPurpose, has_candidate, promotion_blocker, select};
 use cfgserver_model::defects::{self, Mutation};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    FleetLookup, Ineligible, PlannerInput, PlannerState, SelectionPurpose, missing_keys, needs_upgrade,
-    promotion_blocker, promotion_risk, select, stranded_replica,
+    FleetLookup, Ineligible, PlannerInput, PlannerState, PromotionRisk, SelectionPurpose, ends_protection,
+    missing_keys, needs_upgrade, promotion_blocker, promotion_risk, select, stranded_replica,
 };
 use cfgserver_model::{
     Address, ClockReading, CollectMap, Group, InstanceInfo, Instant, Member, OrderBy, Role, Sighting, Verdict,
@@ -183,8 +183,11 @@ impl<'a> GroupView<'a> {
         look(&input, &PlannerState::new(self.now))
     }
 
-    /// Returns why a replica would refuse writes as the primary, if that is certain.
+    /// Returns why a replica would refuse writes or end their protection as the primary, if that is certain.
     pub(super) fn hindrance(self, address: Address) -> Option<String> {
+        if self.with_planner_input(|input, _| ends_protection(input, address)) {
+            return Some(PromotionRisk::DeniesConfig.to_string());
+        }
         let info = |address: &Address| self.seen.get(address)?.last_info.as_deref();
         let found = promotion_risk(info(&address)?, info(&self.group.primary))?;
         found.is_certain().then(|| found.to_string())

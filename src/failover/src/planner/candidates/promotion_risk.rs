@@ -122,7 +122,7 @@ pub fn promotion_risk(replica: &InstanceInfo, primary: Option<&InstanceInfo>) ->
 }
 
 /// Whether the promotion of this replica would end a protection of confirmed writes that the current primary can have.
-pub(super) fn ends_protection(input: &PlannerInput<'_>, replica: Address) -> bool {
+pub fn ends_protection(input: &PlannerInput<'_>, replica: Address) -> bool {
     let denies = |address| input.sightings.get(&address).is_some_and(|seen| seen.denies_config);
     input.group.manages_minimum() && denies(replica) && !denies(input.group.primary)
 }

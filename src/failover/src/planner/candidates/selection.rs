@@ -169,12 +169,12 @@ struct Rank {
     evicts: bool,
     /// Offset and key count, if the replica with the most data is preferred.
     most: std::cmp::Reverse<(u64, u64)>,
+    /// After the replica's promotion, no confirmed write would be protected and no automatic failover would follow.
+    ends_protection: bool,
     /// An instance on a drained host is promoted only if there is no other candidate.
     drained: bool,
     /// The replica is outside the region where the primary should be.
     abroad: bool,
-    /// After the replica's promotion, no confirmed write would be protected and no automatic failover would follow.
-    ends_protection: bool,
     /// While the primary is healthy: the replica would reject writes or evict keys once promoted.
     hindered_by_plan: bool,
     /// While the primary is healthy: the number of instances too old to replicate from this one.
@@ -433,9 +433,9 @@ fn rank(
         stray: info.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
         evicts: !purpose.prefers_most_data() && too_little_memory(info, primary).is_some(),
         most: std::cmp::Reverse(most),
+        ends_protection: ends_protection(input, address),
         drained: input.fleet.is_drained(address),
         abroad: (!purpose.stays_home() || home::taken_over_by(builder).is_some()) && home::is_abroad(builder, address),
-        ends_protection: ends_protection(input, address),
         hindered_by_plan: is_planned && is_hindered,
         left_behind_by_plan: if is_planned { left_behind } else { 0 },
         priority: priority(member, info),

@@ -106,7 +106,9 @@ fn stays(fleet: &ReconcilePass<'_>, group: &Group, taken: &DrainedPrimary) -> Op
         return Some("its version is too old to load the current primary's data");
     }
     if fleet.view(group, &seen).hindrance(taken.address).is_some() {
-        return Some("it would now refuse writes or evict keys: its maxmemory is smaller, or it cannot save");
+        return Some(
+            "it would now refuse writes or evict keys: its maxmemory is smaller, or it cannot save; or it denies CONFIG",
+        );
     }
     let release = |address: &Address| Some(&seen.get(address)?.last_info.as_ref()?.release);
     let its = release(&taken.address)?;
