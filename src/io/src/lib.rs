@@ -1,8 +1,8 @@
 //! Access to the clock, sockets, tasks, threads, random numbers, secret files, standard output and the log.
 //!
 //! No other crate reads the time, opens a socket, spawns a task or generates random numbers, so a
-//! simulation only has to replace these modules. The exceptions are never simulated: the threads of RocksDB's storage, and the agent's
-//! netlink socket. This crate must not know about Redis, Raft or
+//! simulation only has to replace these modules. The exceptions are never simulated: work on files, which runs in RocksDB's threads or
+//! with `spawn_blocking` and may read a file's age, and the agent's netlink socket. This crate must not know about Redis, Raft or
 //! fleets, apart from the names of the fail points in [`testing`].
 #![allow(clippy::disallowed_types, reason = "this crate wraps them")]
 

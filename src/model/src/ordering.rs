@@ -2,7 +2,7 @@
 //!
 //! The standard library compiles its own copy of the sort algorithm, about 5 KiB, for every call of
 //! `sort_by_key` and for every `collect` into a `BTreeMap`. The workspace has some 200 such calls.
-//! Together with the decoder of `cfgserver-state`, this module keeps the release program at 24.5 MiB of code instead of 28.2.
+//! By the sizes of its symbols, the release program has 0.8 MiB less code with this module, and nearly all code is resident.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
