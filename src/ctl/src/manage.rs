@@ -55,7 +55,7 @@ async fn query(nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Reply> {
 async fn query_member(nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Reply> {
     let ask = async |place: &HostPort| {
         let mut node = NodeClient::connect_to(nodes, place).await?;
-        let info = node.query(&["INFO", "raft"], CALL_TIMEOUT).await?;
+        let info = node.query_optional(&["INFO", "raft"], CALL_TIMEOUT).await?;
         let cluster = info.ok().map(|info| anyhow::Ok(Info::parse(&info)?.cluster_id()?));
         let has_joined = cluster.transpose()?.is_none_or(|id| !id.is_empty());
         ensure!(has_joined, "it has not joined a cluster yet: see its log");

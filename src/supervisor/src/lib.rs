@@ -9,7 +9,8 @@
 //! handover   moves the primary away: before SIGTERM, and after a crash
 //! ```
 //!
-//! It only asks: the leader makes every decision about roles. This crate keeps no state of its own.
+//! The leader decides the roles, with three exceptions: this crate chooses the primary of a group that the nodes do not have, attaches a
+//! replica that they do not know, and finds its role alone if they lack or deny `CFG START`. It keeps no state of its own.
 
 mod forward;
 mod group;

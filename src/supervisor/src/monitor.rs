@@ -153,16 +153,20 @@ impl Monitor<'_, '_> {
         let record = group.members().find(|member| {
             is_own(&member.host_name, member.address.port) || is_own(&member.place().host, member.address.port)
         });
+        let mut offered = Ok(());
         if record.is_some() && unknown_ms >= OFFER_PASSWORD_MS {
-            self.passwords.offer(self.config, self.nodes).await?;
+            offered = self.passwords.offer(self.config, self.nodes).await;
         }
         if let Some(record) = record.filter(|record| unknown_ms >= UNKNOWN_MS_MAX && !record.last_error.is_empty()) {
+            // The cause may be the network or TLS, so a password that could not be offered comes second.
+            let offer = offered.err().map(|fault| format!("; {fault:#}")).unwrap_or_default();
             bail!(
-                "the nodes cannot monitor this instance at {}: {}",
+                "the nodes cannot monitor this instance at {}: {}{offer}",
                 record.address,
                 record.last_error
             );
         }
+        offered?;
         if record.is_none() && info.role != Role::Primary && group.primary.is_up() {
             self.introduce(group, info).await?;
         }

@@ -170,9 +170,9 @@ impl<'a> Nodes<'a> {
         match parse_document(reply)? {
             Ok(role) => Ok(Some(role)),
             Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::UnknownSubcommand => Ok(None),
-            Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::NotPermitted => {
+            Err(refusal) if ErrorReplyKind::of(&refusal).is_denial() => {
                 if !std::mem::replace(&mut self.was_denied, true) {
-                    warn!(target: LOG, "finding the role without the leader's failover policy: grant +cfg|start to this user");
+                    warn!(target: LOG, "finding the role without the leader's failover policy: log in on the nodes as a user with +cfg|start");
                 }
                 Ok(None)
             }

@@ -166,7 +166,7 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
 fn denial(reply: &Reply) -> Option<String> {
     let refusal = error_text(reply).map(printable)?;
     let kind = ErrorReplyKind::of(&refusal);
-    (kind.requires_auth() || kind == ErrorReplyKind::NotPermitted).then(|| {
+    kind.is_denial().then(|| {
         format!(
             "the nodes refuse this agent's reports, which blocks maintenance: set user and password-file to a user with \
              +cfg|proxy ({refusal})"

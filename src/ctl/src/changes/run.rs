@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use cfgserver_client::ask::{
-    EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, NodeResult, block_on, parse_document, strip_error_code,
+    CALL_TIMEOUT, EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, NodeClient, NodeResult, block_on, parse_document,
+    strip_error_code,
 };
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
@@ -14,7 +15,7 @@ use cfgserver_client::terminal::{NOTHING_DONE, confirm, say, say_sanitized};
 use cfgserver_io::clock::Clock;
 use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus};
 use cfgserver_model::text::format_duration;
-use cfgserver_model::{DurationMs, Instant, Timestamp};
+use cfgserver_model::{DurationMs, HostPort, Instant, Timestamp};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -180,13 +181,21 @@ pub(crate) async fn remaining_work(
 pub(crate) async fn remaining_work_with_retry(nodes: &ClusterClient) -> anyhow::Result<PlannedStatus> {
     let clock = Clock::start();
     let since = clock.now();
+    let ask = async |place: &HostPort| {
+        let mut node = NodeClient::connect_to(nodes, place).await?;
+        match node.query_optional(&["CFG", "CHANGES", "JSON"], CALL_TIMEOUT).await? {
+            // Only a missing permission is final.
+            Err(refusal) if ErrorReplyKind::of(&refusal) != ErrorReplyKind::NotPermitted => bail!(refusal),
+            reply => parse_document(reply),
+        }
+    };
     loop {
         let is_late = clock.now().since(since) >= UNREACHABLE_TIMEOUT_MS;
-        match remaining_work(nodes, None).await {
+        match nodes.try_each(&ask).await {
             Ok(Ok(status)) => return Ok(status),
-            Ok(Err(refusal)) if is_late => bail!(refusal),
+            Ok(Err(refusal)) => bail!(refusal),
             Err(error) if is_late => return Err(error),
-            Ok(Err(_)) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

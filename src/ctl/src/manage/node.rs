@@ -1,5 +1,6 @@
 //! `cfgserver node`.
 
+use cfgserver_state::sentinel::errors::is_node_id_taken;
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs as _;
 use std::time::Duration;
@@ -416,7 +417,7 @@ async fn join(
         let words = ["CFG", "NODE", "ADD", &id.to_string(), &place];
         let reason = match others.send_change(change.operator, &words).await {
             Ok(Ok(_)) => break true,
-            Ok(Err(refusal)) if refusal.contains("cannot be reused") || refusal.contains("already a member") => {
+            Ok(Err(refusal)) if is_node_id_taken(&refusal) => {
                 if new.id.is_some() || is_instructed {
                     return Err(refused(refusal));
                 }

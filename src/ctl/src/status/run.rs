@@ -163,7 +163,9 @@ async fn another_thing(
                 Some(StatusView::Group(group)) => return one_group(options, nodes, frame, &group).await,
                 Some(about) => about,
                 None => {
-                    let groups = nodes.query(&["CFG", "GROUPS"]).await?.unwrap_or(Reply::Null);
+                    // The names only serve as suggestions, and this user may not be allowed to list them.
+                    let groups = nodes.query(&["CFG", "GROUPS"]).await.ok().and_then(Result::ok);
+                    let groups = groups.unwrap_or(Reply::Null);
                     let groups = list(&groups, "").unwrap_or_default().iter();
                     let groups: Vec<&str> = groups
                         .filter_map(|group| Fields::parse(group).ok()?.get("name"))

@@ -2,6 +2,7 @@
 //!
 //! `monitors` copies the committed membership into the replicated state.
 
+use cfgserver_state::sentinel::errors::{NODE_ID_IS_USED, NODE_ID_WAS_USED};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -236,12 +237,12 @@ impl ConsensusCore {
         let metrics = self.metrics();
         let membership = &metrics.membership_config;
         if self.feed.state().header().removed.contains(&id) {
-            return Err(refused(format!("node id {id} was removed; node ids cannot be reused")));
+            return Err(refused(format!("node id {id} was removed; {NODE_ID_WAS_USED}")));
         }
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         match membership.get_node(&id) {
             None => Ok(JoiningNodeStatus::NotMember),
-            Some(node) if node.address != address => Err(refused(format!("node id {id} is already a member"))),
+            Some(node) if node.address != address => Err(refused(format!("node id {id} {NODE_ID_IS_USED}"))),
             Some(_) if is_voter && !is_joint(&metrics) => Ok(JoiningNodeStatus::Voter),
             Some(_) => Ok(JoiningNodeStatus::Learner),
         }

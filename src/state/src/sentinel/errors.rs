@@ -11,7 +11,7 @@ use std::fmt::Display;
 use cfgserver_model::GroupConfig;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::shell;
-pub use kind::{ErrorReplyKind, split_code};
+pub use kind::{ErrorReplyKind, NODE_ID_IS_USED, NODE_ID_WAS_USED, is_node_id_taken, split_code};
 pub use users::*;
 
 /// Maximum bytes of a name or of arguments that an error echoes.

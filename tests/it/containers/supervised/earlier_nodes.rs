@@ -30,7 +30,7 @@ fn a_group_keeps_its_data_if_its_user_has_only_the_permissions_of_0_5_0() {
     let rules = ["ACL", "SETUSER", "default", "-cfg|start", "-cfg|get", "-cfg|inherit"];
     assert!(pods.node.call(&rules).is_ok());
     let log = keeps_its_data(pods).log(0);
-    assert!(log.contains("grant +cfg|start"), "{log}");
+    assert!(log.contains("a user with +cfg|start"), "{log}");
 }
 
 #[test]

@@ -77,6 +77,11 @@ impl ErrorReplyKind {
         matches!(self, Self::LoginRequired | Self::UserRequired)
     }
 
+    /// Whether the command needs a login, or another user.
+    pub fn is_denial(self) -> bool {
+        self.requires_auth() || self == Self::NotPermitted
+    }
+
     /// Whether the error text itself says that nothing was done, or that the outcome is unknown.
     pub fn states_outcome(self) -> bool {
         matches!(self, Self::NoLeader | Self::GroupChanged | Self::OutcomeUnknown)
@@ -86,6 +91,17 @@ impl ErrorReplyKind {
     pub fn is_unknown_request(self) -> bool {
         matches!(self, Self::UnknownCommand | Self::UnknownSubcommand)
     }
+}
+
+/// The ends of the replies to `CFG NODE ADD` with an id that a node had, or has.
+pub const NODE_ID_WAS_USED: &str = "node ids cannot be reused";
+pub const NODE_ID_IS_USED: &str = "is already a member";
+
+/// Whether `CFG NODE ADD` was refused because of its id.
+pub fn is_node_id_taken(error: &str) -> bool {
+    [NODE_ID_WAS_USED, NODE_ID_IS_USED]
+        .iter()
+        .any(|end| error.contains(end))
 }
 
 /// Splits an error reply into its code and its message.
