@@ -58,8 +58,9 @@ fn a_policy_that_evicts_at_random_gets_nothing_sent_back() {
     let number = |name| regions.primary(NJ).info(name).parse::<u64>().unwrap();
     let limit = (number("used_memory") + 2_000_000).to_string();
     regions.call(NJ, &["CONFIG", "SET", "maxmemory", &limit]);
+    // allkeys-random would also evict the mark. The relay then restarts, and copies the keys that were evicted just before.
     for side in [BJ, NJ] {
-        regions.call(side, &["CONFIG", "SET", "maxmemory-policy", "allkeys-random"]);
+        regions.call(side, &["CONFIG", "SET", "maxmemory-policy", "volatile-random"]);
     }
     regions.call(NJ, &["CONFIG", "RESETSTAT"]);
     churn(&regions, NJ, "cold:", || number("evicted_keys") > 600);
