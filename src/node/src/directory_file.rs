@@ -23,7 +23,8 @@ pub(super) fn put(dir: &Path, name: &str, content: &impl Serialize) -> io::Resul
         .mode(0o600)
         .open(&draft)?;
     let (owner, own) = (fs::metadata(dir)?, file.metadata()?);
-    if (owner.uid(), owner.gid()) != (own.uid(), own.gid()) {
+    // Only root creates files for another owner. The owner itself may not be in the directory's group, and could not change to it.
+    if owner.uid() != own.uid() {
         fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
     }
     file.write_all(&serde_json::to_vec(content)?)?;
@@ -59,6 +60,16 @@ pub(super) fn take<T: DeserializeOwned>(dir: &Path, name: &str) -> io::Result<Op
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_owner_of_a_directory_need_not_be_in_its_group() {
+        let folder = tempfile::tempdir().unwrap();
+        // Only root can set this up.
+        if std::os::unix::fs::chown(folder.path(), None, Some(1_234)).is_ok() {
+            put(folder.path(), "CFGSERVER-TEST", &1).unwrap();
+            assert_ne!(fs::metadata(folder.path().join("CFGSERVER-TEST")).unwrap().gid(), 1_234);
+        }
+    }
 
     #[test]
     fn a_file_that_arrives_while_its_reader_polls_is_read() {
