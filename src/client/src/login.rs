@@ -153,6 +153,11 @@ impl ClientCredentials {
         let checked = match replies.as_deref() {
             Ok([reply]) => check_server_kind(word, reply),
             Ok(_) | Err(LinkError::Protocol(_)) => check_server_kind(word, &Reply::Null),
+            Err(error @ LinkError::Closed) if self.tls.is_none() => {
+                return Err(
+                    anyhow::Error::from(error.clone()).context("no reply (a port that requires TLS needs --tls)")
+                );
+            }
             Err(error) => return Err(error.clone().into()),
         };
         if checked == Err(ReplyError::NotANode(REDIS_OR_SENTINEL)) {

@@ -246,9 +246,10 @@ fn against_replicas(selection: &Selection) -> String {
 
 fn unknown(primary: Option<&Sighting>) -> String {
     match primary {
-        Some(sighting) if sighting.locked_out => {
-            "the primary rejects the node's credentials or has too many clients".to_owned()
-        }
+        Some(sighting) if sighting.locked_out => format!(
+            "the primary rejects the node's credentials or has too many clients, or TLS fails: {}",
+            sighting.last_error()
+        ),
         Some(sighting) if !sighting.last_error().is_empty() => {
             format!("the node cannot read the primary: {}", sighting.last_error())
         }
