@@ -63,8 +63,12 @@ fn former_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) 
         switch: Some(switch.revision),
         ..unknown_loss(builder, (address, &info.run_id), RESTARTED)
     };
-    report(builder, lost)
-        .filter(|_| !is_reported && !last.offset.saturating_sub(fork.offset).is_multiple_of(PING_BYTES))
+    report(builder, lost).filter(|_| !is_reported && has_writes_between(fork.offset, last.offset))
+}
+
+/// Whether a stream has more than its periodic `PING`s between two offsets.
+fn has_writes_between(from: u64, to: u64) -> bool {
+    !to.saturating_sub(from).is_multiple_of(PING_BYTES)
 }
 
 fn unknown_loss(builder: &PlanBuilder<'_>, (instance, run_id): (Address, &RunId), why: &str) -> LostWrites {
@@ -82,8 +86,8 @@ fn unknown_loss(builder: &PlanBuilder<'_>, (instance, run_id): (Address, &RunId)
     }
 }
 
-/// Returns the report on a primary that started without the group's keys, or that a failover failed to replace, and is about to be recorded as `updated`.
-pub(super) fn emptied_primary(builder: &PlanBuilder<'_>, updated: Option<&Member>) -> Option<Command> {
+/// Returns the report on a primary that started with less than it had, or that a failover failed to replace, and is about to be recorded as `updated`.
+pub(super) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Member>) -> Option<Command> {
     let (suspect, recorded) = builder
         .state
         .suspect_primary
@@ -100,11 +104,15 @@ pub(super) fn emptied_primary(builder: &PlanBuilder<'_>, updated: Option<&Member
     let last = samples.and_then(|(seen, lineage)| seen.offset_history.key_counts(&lineage.replid).last());
     let had_lasting_keys = last.is_some_and(|count| count.keys > count.volatile_keys);
     let is_emptied = suspect.began_with.is_empty() && (suspect.began_with != InitialData::Blank || had_lasting_keys);
+    let is_rewound = last.is_some_and(|last| match suspect.began_with {
+        InitialData::Until(saved @ 1..) => has_writes_between(saved, last.offset),
+        _ => false,
+    });
     // A failover is opened only on proof that a replica has more, which may be keys that are not on record yet.
     let had_successor = builder.group.abort.as_ref().is_some_and(|abort| {
         matches!(abort.fault, FailoverAbortReason::Candidate(_)) && builder.instant_of(abort.at) >= suspect.at
     });
-    report(builder, lost).filter(|_| stays && (recorded.non_empty && is_emptied || had_successor))
+    report(builder, lost).filter(|_| stays && (recorded.non_empty && is_emptied || is_rewound || had_successor))
 }
 
 fn report(builder: &PlanBuilder<'_>, lost: LostWrites) -> Option<Command> {

@@ -43,7 +43,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         }
         return;
     }
-    let report = loss_reports::emptied_primary(builder, changes.get(&builder.group.primary));
+    let report = loss_reports::restarted_primary(builder, changes.get(&builder.group.primary));
     builder.propose(report.unwrap_or_else(|| learn(builder, changes)));
 }
 
