@@ -46,28 +46,70 @@ fn churn(regions: &Regions, side: usize, prefix: &str, mut is_done: impl FnMut()
     written
 }
 
-#[test]
-fn a_policy_that_evicts_at_random_gets_nothing_sent_back() {
-    let Some(lab) = Lab::open() else { return };
-    let regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+/// Gives both sides an eviction policy, and nj room for about 1,000 entries.
+fn caches_with(lab: &Lab, policy: &str) -> Regions {
+    let regions = Regions::joined(lab, Path::new("redis-server"), 1);
     // Beside these, every new entry looks as if it were in use.
     for number in 0..300 {
         regions.call(BJ, &["SET", &format!("old:{number}"), "nobody reads it", "EX", "3600"]);
     }
     regions.wait_equal();
-    let number = |name| regions.primary(NJ).info(name).parse::<u64>().unwrap();
-    let limit = (number("used_memory") + 2_000_000).to_string();
-    regions.call(NJ, &["CONFIG", "SET", "maxmemory", &limit]);
-    // allkeys-random would also evict the mark. The relay then restarts, and copies the keys that were evicted just before.
+    let limit = (number(&regions, "used_memory") + 2_000_000).to_string();
+    // The backlog counts as used memory: a larger one would grow until it has displaced every key.
+    regions.call(
+        NJ,
+        &["CONFIG", "SET", "repl-backlog-size", "256kb", "maxmemory", &limit],
+    );
     for side in [BJ, NJ] {
-        regions.call(side, &["CONFIG", "SET", "maxmemory-policy", "volatile-random"]);
+        regions.call(side, &["CONFIG", "SET", "maxmemory-policy", policy]);
     }
     regions.call(NJ, &["CONFIG", "RESETSTAT"]);
-    churn(&regions, NJ, "cold:", || number("evicted_keys") > 600);
+    regions
+}
+
+/// Returns a number from nj's INFO.
+fn number(regions: &Regions, name: &str) -> u64 {
+    regions.primary(NJ).info(name).parse().unwrap()
+}
+
+fn has_got_keys_back(regions: &Regions) -> bool {
+    let calls = regions.call(NJ, &["INFO", "commandstats"]);
+    calls.info("cmdstat_restore").is_some()
+}
+
+#[test]
+fn a_policy_that_evicts_at_random_gets_nothing_sent_back() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = caches_with(&lab, "volatile-random");
+    churn(&regions, NJ, "cold:", || number(&regions, "evicted_keys") > 600);
     regions.call(NJ, &["CONFIG", "SET", "maxmemory", "0"]);
     regions.wait_running();
-    let calls = regions.call(NJ, &["INFO", "commandstats"]);
-    assert_eq!(calls.info("cmdstat_restore"), None);
+    assert!(!has_got_keys_back(&regions));
+}
+
+/// `allkeys-random` should get nothing sent back either. But it also evicts the mark, which restarts the relay, and a relay that starts
+/// copies the keys that were in flight: a write from the other side may have crossed their eviction. Here bj hangs to keep some in flight,
+/// and the relay is killed so that the test need not wait for chance.
+#[test]
+fn expected_failure_a_relay_that_restarts_sends_the_last_evicted_keys_back() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = caches_with(&lab, "allkeys-random");
+    wait_until("evicted keys come back; if not, this no longer fails", FAILOVER, || {
+        let evict = |regions: &Regions, prefix: &str| {
+            let evicted = number(regions, "evicted_keys");
+            churn(regions, NJ, &format!("{prefix}{evicted}:"), || {
+                number(regions, "evicted_keys") > evicted + 100
+            });
+        };
+        evict(&regions, "cold:");
+        regions.instances[BJ][0].freeze();
+        evict(&regions, "late:");
+        regions.keepers[NJ].kill();
+        regions.instances[BJ][0].thaw();
+        regions.keepers[NJ].restart();
+        regions.wait_running();
+        has_got_keys_back(&regions)
+    });
 }
 
 /// nj has room for about 1,000 entries, and bj for all.
@@ -76,7 +118,6 @@ pub(super) fn evict(lab: &Lab, server: &Path) {
     regions.call(BJ, &["HSET", "page", "title", "read in bj only", "body", "text"]);
     regions.call(BJ, &["SET", "old", "nobody reads it"]);
     regions.wait_equal();
-    let number = |regions: &Regions, name| regions.primary(NJ).info(name).parse::<u64>().unwrap();
     let limit = (number(&regions, "used_memory") + 3_000_000).to_string();
     let cache = [
         "maxmemory",
