@@ -56,10 +56,10 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 8_205_454,
-        variant: 0,
+        variant: 142,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
-        cause: "The leader and the old primary die during a switchover, before any replica vouches for the last one. The primary \
-            returns as a replica whose files show no position. No write is lost, and status names the command",
+        cause: "A switchover is undone after the old primary has stepped down, and before any replica vouches. The primary restarts as \
+            a replica whose files show no position. No write is lost, and status names the command",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -73,26 +73,18 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_014_835,
         variant: 0,
-        invariant: "65 s after the last fault: shard-1: A0 is no primary",
+        invariant: "66 s after the last fault: shard-1: A0 is no primary",
         cause: "One of two replicas restarts with the primary, under cfgserver run. The other has every write that two \
             confirmed, but the protection in force was one, and no sample shows it to be newer than the primary's \
             snapshot",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_000_078,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
-        cause: "The nodes are restored during a switchover, from a backup that is two switches old. The new primary has \
-            no replica yet, and the group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_000_778,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
-        cause: "The nodes are restored during a switchover, from a backup from before any replica was in sync. The group \
-            waits for an operator",
+        variant: 440,
+        invariant: "62 s after the last fault: shard-1: A1 is no primary",
+        cause: "The nodes are restored during a switchover, from a backup that is several switches old. The new primary has no replica \
+            yet, and the group waits for an operator",
     },
     ExpectedFailure {
         simulator: &full::SIMULATOR,
@@ -113,8 +105,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_004_123,
-        variant: 0,
-        invariant: "60 s after the last fault: A0 has Minimum",
+        variant: 69,
+        invariant: "60 s after the last fault: A1 has Minimum",
         cause: "The nodes are restored just after a failover, from a backup from before it. The group waits for an operator, and \
             the former primary keeps its minimum",
     },
@@ -152,10 +144,10 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_056_926_329_000_003_856,
-        variant: 0,
-        invariant: "80 s after the last fault: shard-1: A0 is no primary",
-        cause: "A switchover begins 0.1 s after the nodes were restored, before any replica vouches. The primary restarts after it has \
-            stepped down, from files that show no position. No write is lost, and status names the command",
+        variant: 28,
+        invariant: "80 s after the last fault: shard-1: A1 is no primary",
+        cause: "A switchover begins just after the nodes were restored. The primary restarts after it has stepped down, from files \
+            that show no position. No write is lost, and status names the command",
     },
     ExpectedFailure {
         simulator: &redis_clusters::SIMULATOR,
@@ -216,7 +208,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_008_436,
-        variant: 0,
+        variant: 56,
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored while a failover has disconnected the replicas, from a backup that is several switches old. The \
             group waits for an operator",
@@ -224,10 +216,10 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_008_717,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A2 is no primary",
-        cause: "A member that was given up returns while the nodes are down, and the primary crashes. It may have attached and confirmed \
-            writes, for all that the next leader knows, so the group waits for an operator",
+        variant: 133,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The primary crashes just after the former one has returned as a replica, which cannot show what it confirmed. The \
+            primary returns at another address, and the group waits for an operator",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -240,7 +232,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 7_033_975,
-        variant: 105,
+        variant: 176,
         invariant: "one primary takes writes",
         cause: "With a setting of 2, the isolated primary's only replica loses its host and reconnects within the lease. Redis counts \
             both connections, and accepts unconfirmed writes for another second",
@@ -248,8 +240,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_494_009_890_000_018_959,
-        variant: 80,
-        invariant: "60 s after the last fault: shard-1: A2 is no primary",
+        variant: 374,
+        invariant: "60 s after the last fault: shard-1: A1 is no primary",
         cause: "The setting is turned off after a restore from an old backup, and the last primary has lost its data. No replica shows \
             a replication id that the backup knows",
     },
@@ -264,10 +256,10 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_003_009,
-        variant: 116,
+        variant: 62,
         invariant: "confirmed writes survive: A1 has the confirmed",
-        cause: "The primary of a group without persistence restarts empty, and its only replica crashes as it is promoted. A dead \
-            replica without persistence is not awaited, but it returns with the file of its last full resync. The loss is reported",
+        cause: "Both instances of a group without persistence crash. The replica returns with the file of its last full resync, which \
+            does not replace the emptied primary. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -277,14 +269,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "On Redis 6, the primary restarts empty at a new address and takes writes, while the replica with the most data has \
             restarted too. Nothing shows that it loaded nothing, so it is accepted, and the other replica is attached to it. The \
             loss is reported",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_943_380_972_000_000_812,
-        variant: 758,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
-        cause: "A switchover is undone because its candidate restarts empty, and the old primary, which had stepped down, restarts \
-            from files that show no position. No write is lost",
     },
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
@@ -305,7 +289,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_357_386_989_000_002_347,
-        variant: 0,
+        variant: 194,
         invariant: "one primary takes writes",
         cause: "With a setting of 2, a replica of a former primary that restarted behind a partition loses its host and reconnects. \
             Redis counts both connections",
@@ -337,8 +321,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_357_386_989_000_007_223,
-        variant: 0,
-        invariant: "62 s after the last fault: A1 has Minimum",
+        variant: 33,
+        invariant: "60 s after the last fault: A1 has Minimum",
         cause: "The nodes are restored just after a failover, from a backup that is several switches old. The new primary has no \
             replica yet, and the group waits for an operator",
     },
@@ -349,6 +333,54 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "confirmed writes survive: A1 lacks",
         cause: "The primary loses its data, and the only replica with the last write has restarted from files that show no position. \
             That write has emptied a queue, so the replica looks emptied, and another one, also without keys, is promoted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 4_192_430_023_000_003_052,
+        variant: 0,
+        invariant: "confirmed writes survive: A0 has the confirmed",
+        cause: "Both instances of a group without persistence crash during a failover, and return together. The candidate has the file \
+            of its last full resync, which does not replace the emptied primary. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 4_192_430_023_000_009_213,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the only replica. The primary waits under cfgserver run for \
+            an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 4_192_430_023_000_009_770,
+        variant: 0,
+        invariant: "one primary takes writes",
+        cause: "The nodes are restored from a backup that lacks a failover, and the successor restarts at an address that they do not \
+            know. They take the former primary for the present one",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 4_192_430_023_000_012_418,
+        variant: 0,
+        invariant: "80 s after the last fault: A0 has Minimum",
+        cause: "With a setting of 2, the primary and one replica restart from files that show no position. The other replica has \
+            priority 0. No write is lost, and status names the command",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 4_192_430_023_000_015_723,
+        variant: 0,
+        invariant: "confirmed writes survive: A3 has the confirmed",
+        cause: "All instances of a group without persistence crash, and the primary returns first, empty. Dead replicas without \
+            persistence are not awaited, but one returns with the file of its last full resync. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 4_192_430_023_000_016_868,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored after an aborted failover has disconnected the replicas. The primary waits under cfgserver run \
+            for an operator",
     },
 ];
 

@@ -365,6 +365,12 @@ impl Failover {
         [(self.candidate, &self.candidate_run_id)].into_iter().chain(twin)
     }
 
+    /// Whether, with `confirming-replicas`, the candidate refuses writes until its promotion is committed. A switchover needs no proof
+    /// about confirmed writes, but it keeps the promises.
+    pub fn fences_candidate(&self) -> bool {
+        self.kind == FailoverKind::Coordinated || self.check != DurabilityCheck::Waived
+    }
+
     /// Whether the failover may still end with or without a switch.
     pub fn is_undecided(&self) -> bool {
         matches!(self.stage, FailoverStage::Promote | FailoverStage::Undo { .. })

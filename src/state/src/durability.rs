@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Durability, DurabilityCheck, Group, GroupMode};
+use cfgserver_model::{Address, Durability, Group, GroupMode};
 
 use crate::apply::ApplyContext;
 use crate::{Rejection, State};
@@ -43,10 +43,7 @@ pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
         };
     } else {
         // The candidate of a failover gets a minimum before its promotion.
-        let failover = group
-            .failover
-            .as_ref()
-            .filter(|open| open.check != DurabilityCheck::Waived);
+        let failover = group.failover.as_ref().filter(|open| open.fences_candidate());
         record.configured.extend(failover.map(|open| open.candidate));
         record.configured.insert(group.primary);
         record.confirmers.remove(&group.primary);

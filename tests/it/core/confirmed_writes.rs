@@ -4,6 +4,7 @@ use std::fs;
 use std::ops::Range;
 use std::time::Duration;
 
+use cfgserver_io::testing::fail_points::FailPoint;
 use cfgserver_test_support::cluster::set;
 use cfgserver_test_support::{
     Client, Cluster, FAILOVER, Group, Lab, Node, Redis, SOON, Value, cfgserver, holds_for, shown, wait_for, wait_until,
@@ -227,6 +228,26 @@ fn a_restarted_primary_gets_no_write_confirmed_while_a_replica_with_more_is_away
     assert!(degraded.contains(&address(away)), "{degraded}");
 }
 
+#[test]
+fn a_primary_that_returns_with_an_old_snapshot_does_not_erase_the_replica_of_a_waiting_failover() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start_with(&lab, GROUP, 2, &["appendonly no", "repl-diskless-sync-delay 0"]);
+    let [primary, complete, away] = [0, 1, 2].map(|at| group.members[at].port);
+    let node = protect(&lab, &group);
+    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
+    wait_keys_seen(&node);
+    assert!(group.at(primary).call(&["SAVE"]).is_ok());
+    group.at(away).kill();
+    write_confirmed(&mut group.at(primary).client().unwrap(), 10..20);
+    group.at(primary).kill();
+    wait_until("the waiting replica is disconnected", FAILOVER, || {
+        group.at(complete).info("master_port") == "0"
+    });
+    [primary, away].into_iter().for_each(|port| group.at(port).restart());
+    assert_eq!(wait_successor(&node, primary), complete);
+    assert_eq!(group.at(complete).call(&["SCARD", "numbers"]), Value::Integer(20));
+}
+
 /// No confirmed write should be lost. But a primary that restarts outside `cfgserver run` gets replicas before any node can look at it,
 /// and stock Redis has no way to start fenced. The frozen node stretches that moment.
 #[test]
@@ -268,6 +289,27 @@ fn expected_failure_a_switchover_waits_for_one_more_config_rewrite() {
         .windows(2)
         .any(|pair| pair == ["SLAVEOF 0.0.0.0 0", "CONFIG REWRITE"]);
     assert!(saves_first, "this no longer fails: {commands:?}");
+}
+
+/// The next leader may not reach the candidate, and would then keep the old primary.
+#[test]
+fn the_candidate_of_a_switchover_refuses_writes_until_its_promotion_is_committed() {
+    let Some(lab) = Lab::with_stop_points() else { return };
+    let group = Group::start(&lab, GROUP, 1);
+    let mut node = protect(&lab, &group);
+    node.stop_at(FailPoint::AfterPromote.name());
+    wait_until("the node ends in a switchover", FAILOVER, || {
+        node.try_call(&["SENTINEL", "FAILOVER", GROUP, "COORDINATED"]);
+        !node.is_running()
+    });
+    let candidate = &group.members[1];
+    assert_eq!(candidate.info("role"), "master");
+    let refusal = candidate.call(&["SET", "early", "1"]);
+    assert!(refusal.to_string().contains("NOREPLICAS"), "{refusal}");
+    node.disarm();
+    node.start();
+    assert_eq!(wait_successor(&node, group.members[0].port), candidate.port);
+    wait_writable(candidate);
 }
 
 #[test]

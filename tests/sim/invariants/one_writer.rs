@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{FailoverKind, Group, RunId};
+use cfgserver_model::{Group, RunId};
 use cfgserver_state::{Command, CommandOutcome, State};
 
 use super::{Invariant, Scene};
@@ -111,8 +111,6 @@ pub(super) struct OneWriter {
     writer: Option<Index>,
     /// Processes that a failover has promoted under the promises, and that no lookup has named since.
     unnamed: BTreeMap<Index, RunId>,
-    /// Whether the last failover that began was a switchover.
-    is_switchover: bool,
 }
 
 impl OneWriter {
@@ -125,18 +123,8 @@ impl OneWriter {
             ..
         } = fact
         {
-            // In a switchover the old primary has stepped down, and no client may meet a refusal.
-            let is_promised = self.succession.was_last_promised() && !self.is_switchover;
+            let is_promised = self.succession.was_last_promised();
             self.unnamed.extend(is_promised.then(|| (*server, run_id.clone())));
-        }
-        if let Fact::Committed {
-            command,
-            outcome: CommandOutcome::Done { .. },
-            ..
-        } = fact
-            && let Command::OpenFailover { kind, .. } = command.as_ref()
-        {
-            self.is_switchover = *kind == FailoverKind::Coordinated;
         }
         let primary = self.succession.primary();
         self.unnamed.retain(|who, run_id| {

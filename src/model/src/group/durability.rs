@@ -70,7 +70,7 @@ pub enum DurabilityCheck {
     All,
     /// The primary has lost its data, and the candidate has all of them that any instance still has.
     Surviving,
-    /// Nothing: an operator has accepted their loss.
+    /// Nothing: the primary hands them over, or an operator has accepted their loss.
     Waived,
 }
 

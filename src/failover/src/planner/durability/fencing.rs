@@ -222,11 +222,30 @@ fn is_primary_fenced(
     }
 }
 
-/// Gives a primary a minimum before it steps down, which it would forget in a restart. Returns whether to wait for that.
-pub(crate) fn before_stepping_down(builder: &mut PlanBuilder<'_>, since: Instant, info: &InstanceInfo) -> bool {
+/// Fences both sides of a switchover while the primary still accepts writes. Returns whether to wait for that.
+pub(crate) fn before_stepping_down(
+    builder: &mut PlanBuilder<'_>,
+    failover: &Failover,
+    since: Instant,
+    primary: &InstanceInfo,
+) -> bool {
     let Some(record) = builder.group.active_durability() else {
         return false;
     };
+    let is_pending = failover.fences_candidate() && !fence_candidate(builder, failover.candidate);
+    if is_pending {
+        builder.wake_by(builder.now.plus(NOTICE_MS));
+    }
+    require_before_restart(builder, record, since, primary) || is_pending
+}
+
+/// Gives a primary without protection a minimum, in case it restarts as a primary after it has stepped down. Returns whether to wait.
+fn require_before_restart(
+    builder: &mut PlanBuilder<'_>,
+    record: &Durability,
+    since: Instant,
+    info: &InstanceInfo,
+) -> bool {
     let (primary, replicas) = (builder.group.primary, record.minimum.max(1));
     let order = Order::Require { replicas };
     if builder.order_in_flight(primary) {
@@ -241,6 +260,17 @@ pub(crate) fn before_stepping_down(builder: &mut PlanBuilder<'_>, since: Instant
     }
     builder.order(primary, &info.run_id, order);
     true
+}
+
+/// Keeps the replicas of a dead primary from copying its next process, which may start from an old file. Not while a replica has a link:
+/// a firewall also refuses connections, and the primary behind it needs its replicas.
+pub(crate) fn guard_waiting_replicas(builder: &mut PlanBuilder<'_>) {
+    let group = builder.group;
+    let is_linked = |(address, _): (&Address, _)| answer(builder, *address).is_some_and(|info| info.primary_link_up);
+    let is_closed = builder.sighting(group.primary).is_some_and(|seen| seen.refused);
+    if group.manages_minimum() && !group.unproven && is_closed && !group.replicas().any(is_linked) {
+        disconnect_all(builder);
+    }
 }
 
 /// Disconnects every replica that answers, so that none resyncs from a primary that has lost its data.

@@ -209,7 +209,7 @@ fn step_down(
     let primary = failover.old_primary;
     let is_step = |order: &Order| !matches!(order, Order::Require { .. });
     let (order, answer) = match builder.last_order(primary, attempt.entered_at, is_step) {
-        LastOrderStatus::None if fencing::before_stepping_down(builder, attempt.entered_at, info) => {
+        LastOrderStatus::None if fencing::before_stepping_down(builder, failover, attempt.entered_at, info) => {
             return PromotionGate::Wait;
         }
         LastOrderStatus::None if wait_for_catch_up(builder, failover, attempt) => {

@@ -200,6 +200,7 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     if same_process::primary_elsewhere(builder) {
         return;
     }
+    fencing::guard_waiting_replicas(builder);
     wake_for_failed_candidates(builder);
     if let Some((_, Some(until))) = selection.wait() {
         builder.wake_by(builder.now.plus(until.0.saturating_sub(builder.input.times.log.0)));
