@@ -209,7 +209,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_008_436,
         variant: 56,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        invariant: "60 s after the last fault: shard-1: A2 is no primary",
         cause: "The nodes are restored while a failover has disconnected the replicas, from a backup that is several switches old. The \
             group waits for an operator",
     },
@@ -381,6 +381,46 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored after an aborted failover has disconnected the replicas. The primary waits under cfgserver run \
             for an operator",
+    },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 3_305_859_948_000_002_724,
+        variant: 0,
+        invariant: "a primary with less data is not started",
+        cause: "On Redis 6, the primary restarts twice under cfgserver run while the addresses change. The replica has copied the \
+            process in between, which no node saw, so nothing proves that it has more",
+    },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 3_305_859_948_000_012_565,
+        variant: 0,
+        invariant: "the last copy is not overwritten",
+        cause: "The nodes are restored from a backup that lacks a failover, while the new primary is down. It returns as a replica \
+            from its old configuration file, with one write that the former primary lacks",
+    },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 3_305_859_948_000_013_603,
+        variant: 0,
+        invariant: "65 s after the last fault: shard-1: A1 is no primary",
+        cause: "The nodes are restored from a backup that lacks a failover, after the new primary has restarted with other paths. No \
+            instance shows a replication id that the backup knows",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 1_733_070_543_000_003_753,
+        variant: 0,
+        invariant: "the last copy is not overwritten",
+        cause: "An unrelated server takes the address of the new primary 30 ms after its promotion, and all other instances restart \
+            from files that show no position. They are pointed at it",
+    },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 1_733_070_543_000_007_123,
+        variant: 0,
+        invariant: "the best replica is chosen",
+        cause: "The replica with the best priority was quarantined by identity strict when it was found. Another one with the same \
+            data is promoted",
     },
 ];
 
