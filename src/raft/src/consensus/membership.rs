@@ -12,6 +12,8 @@ use cfgserver_model::{DurationMs, Node, NodeId, NodeRole, RequestedBy};
 use cfgserver_protocol::{AdminRequest, WriteError, WriteReply};
 use cfgserver_state::State;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::type_config::TypeConfigExt as _;
+use openraft::type_config::alias::InstantOf;
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tracing::{info, warn};
 
@@ -319,12 +321,12 @@ impl ConsensusCore {
     /// call. Without them, neither the removal nor any later entry could commit. Earlier
     /// acknowledgements prove nothing: a node may just have died.
     async fn await_rest(&self, metrics: &Metrics, leaving: NodeId) -> Result<(), WriteError> {
-        let asked = self.clock.now();
+        let asked = TypeConfig::now();
         let voters = metrics.membership_config.voter_ids();
         let rest: Vec<NodeId> = voters.filter(|id| *id != leaving).collect();
         let silent = |metrics: &Metrics| -> Vec<NodeId> {
-            let age = Duration::from_millis(self.clock.now().since(asked));
-            let silent = |id: &NodeId| *id != self.me && !answered(metrics, *id, age);
+            // Compare instants: two ages, read one after the other, can make a voter answer in one check and be silent in the next.
+            let silent = |id: &NodeId| *id != self.me && answered_at(metrics, *id).is_none_or(|at| at <= asked);
             rest.iter().copied().filter(silent).collect()
         };
         let enough = |metrics: &Metrics| silent(metrics).len() * 2 < rest.len();
@@ -425,8 +427,11 @@ pub(super) fn answered(metrics: &Metrics, id: NodeId, age: Duration) -> bool {
 
 /// Returns how long ago this leader sent the last request that a node acknowledged.
 pub(super) fn since_answer(metrics: &Metrics, id: NodeId) -> Option<Duration> {
-    let acked = metrics.heartbeat.as_ref()?.get(&id)?.as_ref()?;
-    Some(acked.elapsed())
+    answered_at(metrics, id).map(|at| at.elapsed())
+}
+
+fn answered_at(metrics: &Metrics, id: NodeId) -> Option<InstantOf<TypeConfig>> {
+    metrics.heartbeat.as_ref()?.get(&id)?.as_deref().copied()
 }
 
 /// Returns the error message for a removal that would leave the cluster without a reachable
