@@ -83,6 +83,10 @@ impl Lab {
             skip("the binary has no stop points (feature stop-points)");
             return None;
         }
+        if std::env::var_os("CFGSERVER_TEST_PROGRAM").is_some() {
+            eprintln!("skipped: only the test build has stop points, and CFGSERVER_TEST_PROGRAM names another one");
+            return None;
+        }
         Self::open()
     }
 
