@@ -7,7 +7,7 @@ use crate::{confirmed_writes, full, groups, joined, redis_clusters, workloads};
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
     pub(crate) seed: u64,
-    variant: u64,
+    pub(crate) variant: u64,
     invariant: &'static str,
     cause: &'static str,
 }
@@ -421,6 +421,22 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "the best replica is chosen",
         cause: "The replica with the best priority was quarantined by identity strict when it was found. Another one with the same \
             data is promoted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_000_778,
+        variant: 302,
+        invariant: "the primary keeps taking writes",
+        cause: "The nodes are restored just before they would release a switchover's candidate, and the setting is then turned off. \
+            The adopted primary keeps its minimum for more than two seconds",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_357_386_989_000_002_347,
+        variant: 110,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "The primary of a group without persistence restarts empty twice. The replicas have copied the process in between, \
+            which no node saw, so they do not count as copies. The loss is reported",
     },
 ];
 

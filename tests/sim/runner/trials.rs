@@ -19,7 +19,10 @@ pub(crate) fn all() -> Vec<Trial> {
         ]);
     }
     trials.extend(expected_failures::ALL.iter().map(|known| {
-        let name = format!("sim::{}::expected_failure_{}", known.simulator.name, known.seed);
+        let name = format!(
+            "sim::{}::expected_failure_{}_{}",
+            known.simulator.name, known.seed, known.variant
+        );
         test_in_thread(name, || Ok(known.check()?))
     }));
     trials.extend(self_test::TESTS.iter().map(|test| trial("runner", *test)));
