@@ -94,7 +94,9 @@ fn a_policy_that_evicts_at_random_gets_nothing_sent_back() {
 fn expected_failure_a_relay_that_restarts_sends_the_last_evicted_keys_back() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = caches_with(&lab, "allkeys-random");
+    let limit = number(&regions, "maxmemory").to_string();
     wait_until("evicted keys come back; if not, this no longer fails", FAILOVER, || {
+        regions.call(NJ, &["CONFIG", "SET", "maxmemory", &limit]);
         let evict = |regions: &Regions, prefix: &str| {
             let evicted = number(regions, "evicted_keys");
             churn(regions, NJ, &format!("{prefix}{evicted}:"), || {
@@ -105,6 +107,8 @@ fn expected_failure_a_relay_that_restarts_sends_the_last_evicted_keys_back() {
         regions.instances[BJ][0].freeze();
         evict(&regions, "late:");
         regions.keepers[NJ].kill();
+        // The keys that come back could displace the one that `wait_running` waits for.
+        regions.call(NJ, &["CONFIG", "SET", "maxmemory", "0"]);
         regions.instances[BJ][0].thaw();
         regions.keepers[NJ].restart();
         regions.wait_running();
