@@ -26,6 +26,9 @@ pub(crate) struct Load {
 impl Load {
     /// Prints, for each event, the milliseconds from its request until the first and the last subscriber received it, and the
     /// number of lost messages.
+    ///
+    /// Waits for a line on standard input before and after the events, so that the caller can measure the server's CPU time
+    /// without that of opening and closing the connections.
     pub(crate) fn fan_out(&self) -> io::Result<()> {
         let mut writer = connected(self.port)?;
         let mut poll = Poll::new()?;
@@ -36,6 +39,8 @@ impl Load {
                 .register(&mut stream, Token(number), Interest::READABLE)?;
             subscribers.push(stream);
         }
+        println!("subscribed");
+        io::stdin().read_line(&mut String::new())?;
         let (mut first, mut last, mut lost) = (Vec::new(), Vec::new(), 0);
         for event in 0..self.events {
             // Alternates between two values, because setting the same value again may publish no event.
@@ -55,6 +60,7 @@ impl Load {
             list(&first),
             list(&last)
         );
+        io::stdin().read_line(&mut String::new())?;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-"""Measures when one event reaches the first and the last of many subscribers, and whether any message is lost."""
+"""Measures when one event reaches the first and the last of many subscribers, what it costs, and whether any message is lost."""
 
 import json
 import subprocess
@@ -11,18 +11,31 @@ EVENTS = 10
 
 def measure(planes, given, results):
     with side_by_side(planes, 1) as scenes:
-        ports = {scene.plane.name: scene.plane.ports[0] for scene in scenes}
-        ports["limit"] = start_limit(scenes[0].workspace, given)
+        servers = [(scene.plane.name, scene.plane.ports[0], Cost(scene.plane.processes[0])) for scene in scenes]
+        limit = ("limit", start_limit(scenes[0].workspace, given), None)
         for count in SUBSCRIBERS:
             count = given.scaled(count)
-            for name, port in list(ports.items()) * given.runs:
-                # Both systems publish an event when a setting changes, and reply when the change is durable.
-                words = [given.load, "fanout", str(port), str(count), str(EVENTS), name_of(0)]
-                finished = subprocess.run(words, capture_output=True, text=True, timeout=300, check=False)
-                if finished.returncode != 0:
-                    raise RuntimeError(f"{count} subscribers of {name}: {finished.stderr.strip()}")
-                for what, numbers in json.loads(finished.stdout).items():
+            for name, port, cost in [*servers, limit] * given.runs:
+                for what, numbers in publish(given.load, port, count, cost).items():
                     found = results[name].setdefault(f"{count} {what}", [])
                     found += numbers if isinstance(numbers, list) else [numbers]
-            for scene in scenes:
-                results[scene.plane.name][f"{count} peak MiB"] = Cost(scene.plane.processes[0]).most_memory_mib()
+            for name, _, cost in servers:
+                results[name][f"{count} peak MiB"] = cost.most_memory_mib()
+
+
+def publish(load: str, port: int, subscribers: int, cost: Cost | None) -> dict:
+    """Returns the figures of the load generator, and the CPU time of the server for each message that it delivers."""
+    # Both systems publish an event when a setting changes, and reply when the change is durable.
+    words = [load, "fanout", str(port), str(subscribers), str(EVENTS), name_of(0)]
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as child:
+        figures = {}
+        if child.stdout.readline():
+            before = cost.cpu_s() if cost else 0
+            print(file=child.stdin, flush=True)
+            figures = json.loads(child.stdout.readline() or "{}")
+            if cost:
+                figures["cpu us"] = (cost.cpu_s() - before) * 1e6 / (subscribers * EVENTS)
+        _, errors = child.communicate(timeout=300)
+    if child.returncode != 0:
+        raise RuntimeError(f"{subscribers} subscribers on port {port}: {errors.strip()}")
+    return figures
