@@ -77,7 +77,7 @@ pub enum RolloutStage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryGroup {
     pub group: GroupName,
-    /// Instances that were already down or out of sync, and so do not stop the rollout.
+    /// Instances that were already unhealthy, and so do not stop the rollout.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ill: BTreeSet<Address>,
 }

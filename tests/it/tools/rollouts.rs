@@ -118,6 +118,28 @@ fn a_value_that_stops_writes_is_announced_and_taken_back_at_the_first_group() {
 }
 
 #[test]
+fn a_value_that_is_taken_back_on_a_primary_does_not_stay_on_its_replica() {
+    let Some(lab) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&lab, 1);
+    let group = Group::start(&lab, "one", 1);
+    cluster.monitor(&group, 3_000);
+    let file = "[defaults.redis]\nmin-replicas-to-write = 2\n";
+    let (code, applied) = run(&lab, &cluster.nodes[0], &["apply", "--yes"], file);
+    assert!(
+        code == 2 && applied.contains("previous values were restored"),
+        "{applied}"
+    );
+    for redis in &group.members {
+        assert_eq!(
+            (setting(redis, "min-replicas-to-write"), changes(redis)),
+            ("0".to_owned(), 2)
+        );
+        let saved = fs::read_to_string(redis.folder().join("redis.conf")).unwrap();
+        assert!(!saved.contains("min-replicas-to-write 2"), "{saved}");
+    }
+}
+
+#[test]
 fn a_value_counts_as_set_however_redis_shows_it() {
     let Some(lab) = Lab::open() else { return };
     let redis = Redis::start(&lab, &[]);

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cfgserver_maintenance::rollout::{
-    DesiredSettings, ObservedSettings, RolloutEngine, RolloutTarget, SettingMismatch, SettingsUpdateResult,
-    desired_settings, may_change,
+    DesiredSettings, ObservedSettings, RolloutEngine, RolloutTarget, SettingsUpdateResult, desired_settings, may_change,
 };
 use cfgserver_model::redis_settings::{
     DISRUPTIVE_SETTINGS, SettingDisruption, disruptions_from_replies, new_disruptions,
@@ -27,8 +26,10 @@ use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEO
 /// Timeout for a settings change. `CONFIG REWRITE` may wait for a slow disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Changes the groups concurrently, and the instances of each group one at a time. After a failure,
-/// no further instance is started.
+/// The wire names and values of some settings.
+type SettingValues = Vec<(String, String)>;
+
+/// Changes the groups concurrently. After a failure, no further instance is started.
 pub(super) async fn change_groups(
     context: &dyn LeaderContext,
     term: Term,
@@ -43,25 +44,15 @@ pub(super) async fn change_groups(
     let mut changing: FuturesUnordered<_> = groups
         .iter()
         .map(|group| async move {
-            let mut results = Vec::new();
-            for address in group.instances() {
-                if failed.load(Ordering::Relaxed) {
-                    break;
-                }
-                let change = InstanceSettingsUpdate {
-                    context,
-                    term,
-                    begun,
-                    group,
-                    address,
-                };
-                if let Some(changed) = change.carry_out().await {
-                    let has_failed = !matches!(changed, SettingsUpdateResult::Set(_) | SettingsUpdateResult::NotSent);
-                    failed.fetch_or(has_failed, Ordering::Relaxed);
-                    results.push((address, changed));
-                }
-            }
-            (group, results)
+            let updates = group.instances().into_iter().map(|address| InstanceSettingsUpdate {
+                context,
+                term,
+                begun,
+                group,
+                address,
+                previous: Vec::new(),
+            });
+            (group, change_group(Vec::from_iter(updates), failed).await)
         })
         .collect();
     while let Some((group, results)) = changing.next().await {
@@ -71,6 +62,34 @@ pub(super) async fn change_groups(
     }
 }
 
+/// Changes a group's instances one at a time. If a failure ends that early, rolls back those that were changed: a value that only
+/// harms a primary would otherwise wait on a replica for the next failover.
+async fn change_group(
+    updates: Vec<InstanceSettingsUpdate<'_>>,
+    failed: &AtomicBool,
+) -> Vec<(Address, SettingsUpdateResult)> {
+    let (mut done, mut is_cut_short) = (Vec::new(), false);
+    for mut update in updates {
+        is_cut_short = failed.load(Ordering::Relaxed);
+        if is_cut_short {
+            break;
+        }
+        if let Some(result) = update.carry_out().await {
+            is_cut_short = !matches!(result, SettingsUpdateResult::Set(_) | SettingsUpdateResult::NotSent);
+            failed.fetch_or(is_cut_short, Ordering::Relaxed);
+            done.push((update, result));
+        }
+    }
+    let mut results = Vec::new();
+    for (update, mut result) in done {
+        if is_cut_short && matches!(result, SettingsUpdateResult::Set(_)) && update.undo().await {
+            result = SettingsUpdateResult::NotSent;
+        }
+        results.push((update.address, result));
+    }
+    results
+}
+
 /// The settings change of one instance.
 struct InstanceSettingsUpdate<'a> {
     context: &'a dyn LeaderContext,
@@ -78,14 +97,16 @@ struct InstanceSettingsUpdate<'a> {
     begun: Revision,
     group: &'a RolloutTarget,
     address: Address,
+    /// The values that the change replaces.
+    previous: SettingValues,
 }
 
 impl InstanceSettingsUpdate<'_> {
     /// Applies the desired settings. Returns `None` if the instance is not known to need a change.
-    async fn carry_out(&self) -> Option<SettingsUpdateResult> {
+    async fn carry_out(&mut self) -> Option<SettingsUpdateResult> {
         let (context, group, address) = (self.context, self.group, self.address);
         let state = context.state();
-        let wanted = group.desired(&|group| desired_settings(&state, group));
+        let wanted = self.desired();
         let rollout = state.rollout();
         let is_unsaved = rollout.is_some_and(|rollout| rollout.unsaved.contains(&address));
         let unsure = rollout.map(|rollout| rollout.wanted.unsure.clone()).unwrap_or_default();
@@ -94,25 +115,11 @@ impl InstanceSettingsUpdate<'_> {
         if !is_unsaved && known.is_none_or(|known| lacks(&known).is_empty()) {
             return None;
         }
-        let login = self.login();
-        let may_send = match group {
-            RolloutTarget::Group(group) => may_send_orders(context, group).await,
-            RolloutTarget::Shard(..) => may_send_orders_to(context, || vec![login.clone()]).await,
+        let (mut connection, process) = match self.open().await {
+            Ok(opened) => opened,
+            Err(result) => return Some(result),
         };
-        if !may_send {
-            return Some(SettingsUpdateResult::NotSent);
-        }
-        let mut connection = match open_beside(context, (login, self.term), QUERY_TIMEOUT).await {
-            Ok(connection) => connection,
-            Err(error) => return Some(self.unreachable(unanswered(&error))),
-        };
-        // A process that is not recorded yet may be an unrelated instance at this address (*Known identity*).
-        let process = &connection.last_info().run_id.clone();
-        if !group.owns_process(&state, context.sightings(), address, process) {
-            return Some(self.unreachable(ObservedSettings::Unreachable(QueryError::other(
-                "a different process is now running at this address",
-            ))));
-        }
+        let process = &process;
         let connection = connection.as_mut();
         let seen = match self.read(connection, &wanted).await {
             Ok(seen) => seen,
@@ -126,7 +133,11 @@ impl InstanceSettingsUpdate<'_> {
         let settings = differences
             .iter()
             .map(|one| (one.setting.wire_name.to_owned(), one.desired.clone()));
-        let settings: Vec<(String, String)> = settings.collect();
+        let settings: SettingValues = settings.collect();
+        let previous = differences
+            .iter()
+            .map(|one| (one.setting.wire_name.to_owned(), one.current.clone()));
+        self.previous = previous.collect();
         let before = self.stopped().await;
         let shown = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name} {value}"))).join(", ");
         info!(target: "cfgserver::control", group = %group.name(), %address, settings = shown, "changing settings");
@@ -148,7 +159,7 @@ impl InstanceSettingsUpdate<'_> {
         self.know(seen);
         let begun = new_disruptions(&before, &self.stopped().await);
         if let Some(stop) = begun.into_iter().find(|stop| stop.refuses_clients()) {
-            return Some(self.take_back(connection, process, &wanted, &differences, stop).await);
+            return Some(self.take_back(connection, process, stop).await);
         }
         Some(match left.first() {
             // Treat a value that did not take effect as refused, or the rollout would set it again forever.
@@ -158,6 +169,33 @@ impl InstanceSettingsUpdate<'_> {
             )),
             None => SettingsUpdateResult::Set(saved),
         })
+    }
+
+    /// Opens a connection for orders, and returns it with the run id of the process behind it.
+    async fn open(&self) -> Result<(Box<dyn InstanceConnection>, RunId), SettingsUpdateResult> {
+        let (context, group, login) = (self.context, self.group, self.login());
+        let may_send = match group {
+            RolloutTarget::Group(group) => may_send_orders(context, group).await,
+            RolloutTarget::Shard(..) => may_send_orders_to(context, || vec![login.clone()]).await,
+        };
+        if !may_send {
+            return Err(SettingsUpdateResult::NotSent);
+        }
+        let opened = open_beside(context, (login, self.term), QUERY_TIMEOUT).await;
+        let connection = opened.map_err(|error| self.unreachable(unanswered(&error)))?;
+        // A process that is not recorded yet may be an unrelated instance at this address (*Known identity*).
+        let process = connection.last_info().run_id.clone();
+        if !group.owns_process(&context.state(), context.sightings(), self.address, &process) {
+            return Err(self.unreachable(ObservedSettings::Unreachable(QueryError::other(
+                "a different process is now running at this address",
+            ))));
+        }
+        Ok((connection, process))
+    }
+
+    fn desired(&self) -> DesiredSettings {
+        let state = self.context.state();
+        self.group.desired(&|group| desired_settings(&state, group))
     }
 
     fn login(&self) -> InstanceConnectInfo {
@@ -213,30 +251,45 @@ impl InstanceSettingsUpdate<'_> {
         }
     }
 
-    /// Rolls the instance back to its previous values. Uses the open connection, since new ones may
-    /// now be refused.
+    /// Gives the instance its previous values back.
+    async fn restore(&self, connection: &mut dyn InstanceConnection, process: &RunId) -> Result<(), OrderError> {
+        let restored = self.change(connection, process, &self.previous).await;
+        if let Ok(seen) = self.read(connection, &self.desired()).await {
+            self.know(seen);
+        }
+        restored.map(drop)
+    }
+
+    /// Rolls back a change that has succeeded. Returns whether that was done.
+    async fn undo(&self) -> bool {
+        if self.previous.is_empty() {
+            return false;
+        }
+        let restored = match self.open().await {
+            Ok((mut connection, process)) => self.restore(connection.as_mut(), &process).await.is_ok(),
+            Err(_) => false,
+        };
+        let (group, address) = (self.group.name(), self.address);
+        warn!(target: "cfgserver::control", %group, %address, restored, "the rest of the group did not get the new settings");
+        restored
+    }
+
+    /// Rolls back a change that makes the instance refuse clients. Uses the open connection, since
+    /// new ones may now be refused.
     async fn take_back(
         &self,
         connection: &mut dyn InstanceConnection,
         process: &RunId,
-        wanted: &DesiredSettings,
-        differences: &[SettingMismatch],
         stop: SettingDisruption,
     ) -> SettingsUpdateResult {
-        let former = differences
-            .iter()
-            .map(|one| (one.setting.wire_name.to_owned(), one.current.clone()));
-        let restored = self.change(connection, process, &former.collect::<Vec<_>>()).await;
-        if let Ok(seen) = self.read(connection, wanted).await {
-            self.know(seen);
-        }
+        let restored = self.restore(connection, process).await;
         let (group, address) = (self.group.name(), self.address);
         let [refuses, _] = stop.verbs();
         let what = stop.description();
         let effect = format!("{refuses} {what}");
         warn!(target: "cfgserver::control", %group, %address, effect, restored = restored.is_ok(), "clients were refused after a settings change");
         SettingsUpdateResult::RefusedClients(match restored {
-            Ok(_) => format!("with the new values it {refuses} {what}. The previous values were restored"),
+            Ok(()) => format!("with the new values it {refuses} {what}. The previous values were restored"),
             Err(error) => {
                 format!("since the change it {refuses} {what}. The previous values could not be restored: {error}")
             }

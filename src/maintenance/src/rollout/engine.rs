@@ -438,6 +438,7 @@ fn health(look: &RolloutView<'_>, group: &RolloutTarget, address: Address, since
         Some((info, _)) if info.role == Role::Replica && !info.primary_link_up => {
             RolloutHealth::Unhealthy("stopped replicating")
         }
+        Some(_) if health.refuses_clients => RolloutHealth::Unhealthy("refuses writes or connections"),
         Some(_) => RolloutHealth::Healthy,
     }
 }

@@ -21,6 +21,8 @@ pub enum RolloutTarget {
 /// The latest observation of an instance.
 pub(super) struct InstanceHealth {
     pub(super) is_down: bool,
+    /// It rejects writes or new connections.
+    pub(super) refuses_clients: bool,
     pub(super) info: Option<(Arc<InstanceInfo>, Instant)>,
 }
 
@@ -199,6 +201,7 @@ impl RolloutTarget {
                 let sighting = sightings.sighting(group.id, address)?;
                 return Some(InstanceHealth {
                     is_down: sighting.verdict.is_down(),
+                    refuses_clients: !sighting.write_refusals.is_empty(),
                     info: sighting.last_info.zip(sighting.last_info_at),
                 });
             }
@@ -208,6 +211,7 @@ impl RolloutTarget {
             Some((_, node)) if node.unreachable_ms().is_some_and(|ms| ms < SILENT_MS) => {
                 return Some(InstanceHealth {
                     is_down: false,
+                    refuses_clients: false,
                     info: None,
                 });
             }
@@ -223,8 +227,11 @@ impl RolloutTarget {
             }
             (info, its.at)
         });
-        let is_down = info.is_none();
-        Some(InstanceHealth { is_down, info })
+        Some(InstanceHealth {
+            is_down: info.is_none(),
+            refuses_clients: report.is_some_and(|its| !its.write_refusals.is_empty()),
+            info,
+        })
     }
 }
 

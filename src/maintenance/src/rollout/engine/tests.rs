@@ -1,5 +1,5 @@
 use cfgserver_model::testing::{healthy_info, member};
-use cfgserver_model::{FailoverKind, GroupMode, Member, RunId, Setting, Sighting, Verdict};
+use cfgserver_model::{FailoverKind, GroupMode, Member, RunId, Setting, Sighting, Verdict, WriteRefusal};
 use cfgserver_state::{Command, CommandOutcome, Entry, FleetChange, RolloutOptions, apply};
 
 use super::*;
@@ -18,6 +18,8 @@ struct Fleet {
     /// These stop answering when they are changed.
     fragile: BTreeSet<Address>,
     down: BTreeSet<Address>,
+    /// These have reached `maxclients`.
+    full: BTreeSet<Address>,
     /// In the order of the changes.
     changed: Vec<Address>,
     now: u64,
@@ -43,6 +45,12 @@ impl Sightings for Seen<'_> {
             verdict,
             last_info: Some(Arc::new(info)),
             last_info_at: Some(since),
+            write_refusals: Vec::from_iter(
+                self.0
+                    .full
+                    .get(&address)
+                    .map(|_| WriteRefusal::Connections { limit: 13 }),
+            ),
             ..Sighting::default()
         })
     }
@@ -58,6 +66,7 @@ impl Fleet {
             refusing: BTreeSet::new(),
             fragile: BTreeSet::new(),
             down: BTreeSet::new(),
+            full: BTreeSet::new(),
             changed: Vec::new(),
             now: 1_000,
         };
@@ -203,6 +212,36 @@ fn the_others_wait_while_the_first_group_is_tried() {
     }
     assert!(fleet.now >= begun + soak_ms);
     assert_eq!(fleet.run(), RolloutStage::Done);
+}
+
+#[test]
+fn it_stops_when_the_canary_begins_to_refuse_clients_in_its_soak() {
+    let mut fleet = Fleet::new(RolloutOptions {
+        soak_ms: 600_000,
+        ..RolloutOptions::default()
+    });
+    while !matches!(fleet.state.rollout().unwrap().stage, RolloutStage::Soaking { .. }) {
+        assert!(fleet.step());
+    }
+    fleet.full.insert(at(0, 1));
+    let stage = fleet.run();
+    assert!(
+        matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(0, 1)),
+        "{stage:?}"
+    );
+    assert_eq!(fleet.changed.len(), 2);
+}
+
+/// The rollout may be what cures them.
+#[test]
+fn primaries_that_refused_clients_before_are_no_reason_to_stop() {
+    let mut fleet = Fleet::new(RolloutOptions {
+        soak_ms: 2_000,
+        ..RolloutOptions::default()
+    });
+    fleet.full.extend((0..GROUPS).map(|group| at(group, 1)));
+    assert_eq!(fleet.run(), RolloutStage::Done);
+    assert_eq!(fleet.changed.len(), 2 * usize::from(GROUPS));
 }
 
 #[test]
