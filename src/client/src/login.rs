@@ -142,7 +142,13 @@ impl ClientCredentials {
     /// Connects to a node. The server is identified first, so that other servers get no credentials
     /// or further requests. AUTH is sent with the first request.
     pub async fn dial(&self, place: &HostPort, limit: Duration) -> anyhow::Result<Link> {
-        self.dial_kind(NODE_PROBE_COMMAND, place, limit).await
+        let link = self.dial_kind(NODE_PROBE_COMMAND, place, limit).await;
+        link.map_err(|error| match error.downcast_ref() {
+            Some(LinkError::Closed) if self.tls.is_none() => {
+                error.context("no reply (a port that requires TLS needs --tls)")
+            }
+            _ => error,
+        })
     }
 
     /// Connects like `dial`, but to a server identified by the command `word`, such as
@@ -153,11 +159,6 @@ impl ClientCredentials {
         let checked = match replies.as_deref() {
             Ok([reply]) => check_server_kind(word, reply),
             Ok(_) | Err(LinkError::Protocol(_)) => check_server_kind(word, &Reply::Null),
-            Err(error @ LinkError::Closed) if self.tls.is_none() => {
-                return Err(
-                    anyhow::Error::from(error.clone()).context("no reply (a port that requires TLS needs --tls)")
-                );
-            }
             Err(error) => return Err(error.clone().into()),
         };
         if checked == Err(ReplyError::NotANode(REDIS_OR_SENTINEL)) {

@@ -9,7 +9,7 @@ use cfgserver_io::net::connect_with_tls;
 use cfgserver_io::tls::{CertificateFiles, Tls, TlsClient, TlsFiles};
 use cfgserver_test_support::certificates::Authority;
 use cfgserver_test_support::{
-    Client, Cluster, FAILOVER, Lab, Node, Process, SOON, Value, cfgserver, holds_for, wait_until,
+    Client, Cluster, FAILOVER, Lab, Node, Process, SOON, Value, cfgserver, holds_for, shown, wait_until,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -153,6 +153,14 @@ fn node(world: &Lab, options: &[String]) -> Cluster {
     cluster
 }
 
+/// Returns the output of `cfgserver status`, which connects without TLS.
+fn status(port: u16) -> String {
+    let output = cfgserver()
+        .args(["status", "--node", &format!("127.0.0.1:{port}")])
+        .output();
+    shown(&output.unwrap()).1
+}
+
 fn monitor_by_tls(node: &Node, port: u16) {
     let port = port.to_string();
     let answer = node.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "1"]);
@@ -234,6 +242,7 @@ fn groups_of_a_sentinel_that_speaks_only_tls_are_imported() {
         fault.contains("it accepts only TLS: use --from-tls --tls-ca-cert-file FILE"),
         "{fault}"
     );
+    assert!(!fault.contains("needs --tls"), "{fault}");
     let (ca, certificate, key) = (secured.authority.ca(), &secured.certificate, &secured.key);
     let files = [
         ("--tls-ca-cert-file", ca.as_path()),
@@ -277,9 +286,39 @@ fn an_instance_that_refuses_the_certificate_of_a_node_is_not_taken_for_dead() {
     wait_until("the node says why it sees nothing", SOON, || {
         field("flags").contains("s_down") && field("last-error").contains("certificate")
     });
+    wait_until("status names TLS", SOON, || {
+        status(node.port).contains("or TLS fails: ")
+    });
     holds_for("the primary is not voted down", Duration::from_secs(2), || {
         !field("flags").contains("o_down")
     });
+}
+
+#[test]
+fn a_plan_names_tls_when_a_new_group_inherits_it_and_does_not_answer() {
+    let Some((world, secured)) = Secured::open() else {
+        return;
+    };
+    let cluster = node(&world, &secured.node_words("node"));
+    // Redis waits for the end of what it takes for an inline command, unless a random byte of the handshake is one.
+    let silent = std::net::TcpListener::bind(("127.0.0.1", world.port())).unwrap();
+    let address = silent.local_addr().unwrap();
+    let file = world.folder().join("fleet.toml");
+    fs::write(
+        &file,
+        format!("[defaults]\ntls = \"yes\"\n[groups.one]\ninstances = [\"{address}\"]\n"),
+    )
+    .unwrap();
+    let node = format!("127.0.0.1:{}", cluster.nodes[0].port);
+    let (code, plan) = shown(
+        &cfgserver()
+            .arg("plan")
+            .arg(file)
+            .args(["--node", &node])
+            .output()
+            .unwrap(),
+    );
+    assert!(code == 1 && plan.contains("tls = \"no\""), "{plan}");
 }
 
 #[test]
@@ -318,6 +357,8 @@ fn clients_may_speak_tls_on_the_first_port_and_must_on_the_second() {
     let warnings = || node.log_text().matches("TLS connection failed").count();
     wait_until("the log says why", SOON, || warnings() > 0);
     assert_eq!(warnings(), 1, "once a minute");
+    let refusal = status(port);
+    assert!(refusal.contains("needs --tls"), "{refusal}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cfgserver_model::replies::QueryErrorKind;
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind};
 use cfgserver_model::text::{closest, shell};
 use cfgserver_model::{
@@ -108,9 +109,10 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
         ))
     });
     let taken: Vec<String> = taken.collect();
-    let lacks_password =
-        |address| matches!(draft.input.new_instances.get(address), Some(Err(error)) if error.lacks_password);
-    let asks_for_password = taken.is_empty() && wanted.instances.iter().any(lacks_password);
+    let queried = wanted.instances.iter().filter(|_| taken.is_empty());
+    let errors = Vec::from_iter(queried.filter_map(|address| draft.input.new_instances.get(address)?.as_ref().err()));
+    let asks_for_password = errors.iter().any(|error| error.lacks_password);
+    let has_timed_out = errors.iter().any(|error| error.kind == QueryErrorKind::TimedOut);
     let formed = if taken.is_empty() {
         infer_topology(&wanted.instances, draft.input.new_instances)
     } else {
@@ -129,6 +131,9 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
                 lines.push(
                     "To set the instances' password: auth-pass = { file = \"FILE\" } in the fleet file".to_owned(),
                 );
+            }
+            if has_timed_out && file.config(name, &wanted.own).tls {
+                lines.push("The group uses TLS. If its instances do not: tls = \"no\" in the fleet file".to_owned());
             }
             return draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], lines);
         }
