@@ -23,8 +23,8 @@ pub(super) fn put(dir: &Path, name: &str, content: &impl Serialize) -> io::Resul
         .mode(0o600)
         .open(&draft)?;
     let (owner, own) = (fs::metadata(dir)?, file.metadata()?);
-    // Only root creates files for another owner. The owner itself may not be in the directory's group, and could not change to it.
-    if owner.uid() != own.uid() {
+    // Only root can give a file away. Another user may write to a directory through its group, or own it without being in its group.
+    if own.uid() == 0 && owner.uid() != 0 {
         fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
     }
     file.write_all(&serde_json::to_vec(content)?)?;
