@@ -483,8 +483,7 @@ impl Group {
         let follows = HostName::new(&info.primary_host).ok();
         let named = follows.and_then(|host| self.member_named(&host, info.primary_port));
         // Translate the address only while the link works, so that a replica of a dead address gets repointed.
-        let is_linked = info.primary_link_up || info.sync_in_progress;
-        let elsewhere = info.primary.filter(|_| is_linked);
+        let elsewhere = info.primary.filter(|_| info.has_link());
         let elsewhere = elsewhere.and_then(|followed| match self.keeper == Some(followed) {
             true => Some(self.primary),
             false => self.other_addresses.get(&followed).copied(),

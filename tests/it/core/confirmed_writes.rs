@@ -228,12 +228,11 @@ fn a_restarted_primary_gets_no_write_confirmed_while_a_replica_with_more_is_away
     assert!(degraded.contains(&address(away)), "{degraded}");
 }
 
-#[test]
-fn a_primary_that_returns_with_an_old_snapshot_does_not_erase_the_replica_of_a_waiting_failover() {
-    let Some(lab) = Lab::open() else { return };
-    let mut group = Group::start_with(&lab, GROUP, 2, &["appendonly no", "repl-diskless-sync-delay 0"]);
+/// Kills a primary that has 10 of its 20 numbers in its snapshot, while one of its two replicas is away. The other is then disconnected.
+fn failover_that_waits(lab: &Lab) -> (Group, Node) {
+    let mut group = Group::start_with(lab, GROUP, 2, &["appendonly no", "repl-diskless-sync-delay 0"]);
     let [primary, complete, away] = [0, 1, 2].map(|at| group.members[at].port);
-    let node = protect(&lab, &group);
+    let node = protect(lab, &group);
     write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
     wait_keys_seen(&node);
     assert!(group.at(primary).call(&["SAVE"]).is_ok());
@@ -243,9 +242,31 @@ fn a_primary_that_returns_with_an_old_snapshot_does_not_erase_the_replica_of_a_w
     wait_until("the waiting replica is disconnected", FAILOVER, || {
         group.at(complete).info("master_port") == "0"
     });
+    (group, node)
+}
+
+#[test]
+fn a_primary_that_returns_with_an_old_snapshot_does_not_erase_the_replica_of_a_waiting_failover() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut group, node) = failover_that_waits(&lab);
+    let [primary, complete, away] = [0, 1, 2].map(|at| group.members[at].port);
     [primary, away].into_iter().for_each(|port| group.at(port).restart());
     assert_eq!(wait_successor(&node, primary), complete);
     assert_eq!(group.at(complete).call(&["SCARD", "numbers"]), Value::Integer(20));
+}
+
+#[test]
+fn a_backup_that_is_restored_in_a_paused_group_reaches_the_replica_of_a_waiting_failover() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut group, node) = failover_that_waits(&lab);
+    let [primary, replica] = [0, 1].map(|at| group.members[at].port);
+    let (code, said) = run(&node, &["group", "pause", GROUP]);
+    assert_eq!(code, 0, "{said}");
+    group.at(primary).restart();
+    wait_until("the replica has the backup", FAILOVER, || {
+        group.at(replica).call(&["SCARD", "numbers"]) == Value::Integer(10)
+    });
+    write_confirmed(&mut group.at(primary).client().unwrap(), 20..21);
 }
 
 /// No confirmed write should be lost. But a primary that restarts outside `cfgserver run` gets replicas before any node can look at it,

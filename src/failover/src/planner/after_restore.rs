@@ -70,7 +70,7 @@ fn goes_on(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
 fn went_on(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
     let both = master.fork_position().zip(copy.position());
     let has_all = both.is_some_and(|(fork, end)| fork.replid == end.replid && fork.offset >= end.offset);
-    has_all && !copy.primary_link_up && !copy.sync_in_progress
+    has_all && !copy.has_link()
 }
 
 /// Whether the recorded primary replicates, directly or through a chain, from the keeper in this
@@ -135,7 +135,7 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, in
         elsewhere.is_keeper(keeper) && members.any(|address| elsewhere.region(*address) == elsewhere.region(keeper))
     };
     let is_known = |source| group.members.contains_key(&source) || was_primary(group, source) || has_master(source);
-    let got_nothing = info.primary_link_down_ms.is_none() && !info.primary_link_up && !info.sync_in_progress;
+    let got_nothing = info.primary_link_down_ms.is_none() && !info.has_link();
     let has_place = info.replica_offset > InstanceInfo::NO_OFFSET;
     let is_ours = member.quarantine.is_none() && !builder.identify(address, member, info).is_unrelated();
     got_nothing && has_place && is_ours && info.primary.is_some_and(is_known)

@@ -105,7 +105,7 @@ pub(super) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Memb
     let had_lasting_keys = last.is_some_and(|count| count.keys > count.volatile_keys);
     let is_emptied = suspect.began_with.is_empty() && (suspect.began_with != InitialData::Blank || had_lasting_keys);
     let is_rewound = last.is_some_and(|last| match suspect.began_with {
-        InitialData::Until(saved @ 1..) => has_writes_between(saved, last.offset),
+        InitialData::Until(saved @ 1..) if suspect.is_restarted => has_writes_between(saved, last.offset),
         _ => false,
     });
     // A failover is opened only on proof that a replica has more, which may be keys that are not on record yet.

@@ -2,8 +2,8 @@
 //!
 //! Detection, votes, events and the recording of members continue, and a failover whose candidate
 //! is committed is finished. Only operators open failovers. Nothing is repaired, except that
-//! replicas of a keeper that has left the group, or of a former address of the primary, are pointed at the primary, and
-//! `confirming-replicas` stays in force. A manual switch is adopted, so that clients get the new address.
+//! replicas of a keeper that has left the group or of a former address of the primary, and those that the leader has disconnected, are
+//! pointed at the primary. `confirming-replicas` stays in force. A manual switch is adopted, so that clients get the new address.
 
 use cfgserver_model::DurationMs;
 

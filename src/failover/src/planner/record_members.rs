@@ -260,7 +260,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceIn
     // Record a primary that restarted as a replica only if it has not synced since: it may have to be reinstated. After
     // a sync it has its source's lineage, which must not become the group's.
     let as_it_was = same_replid(member.lineage.as_ref(), info.lineage.as_ref());
-    let copied_nothing = !info.primary_link_up && !info.sync_in_progress;
+    let copied_nothing = !info.has_link();
     let lineage = if as_it_was && copied_nothing {
         &member.lineage
     } else if loaded_its_files(builder, group.primary, member, info) {

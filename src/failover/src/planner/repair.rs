@@ -101,7 +101,7 @@ fn deviation(input: &PlannerInput<'_>, address: Address, info: &InstanceInfo) ->
     let Some(followed) = info.primary else {
         // The replica points at an unknown host name. Without a link, that may be the name of a primary that is gone.
         let named = info.role == Role::Replica && !info.primary_host.is_empty();
-        let lost = named && !info.primary_link_up && !info.sync_in_progress;
+        let lost = named && !info.has_link();
         return lost.then_some(Deviation::WrongPrimary);
     };
     if followed == group.primary {
@@ -176,7 +176,8 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     let Some(deviation) = deviation(builder.input, address, &info) else {
         return;
     };
-    if maintenance::is_on(builder.input) && !follows_former_address(builder.group, &info) {
+    let would_reconnect = was_disconnected(builder.group, &info) || follows_former_address(builder.group, &info);
+    if maintenance::is_on(builder.input) && !would_reconnect {
         return;
     }
     let member = builder.group.members.get(&address);
@@ -205,6 +206,11 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     if order_replicaof(builder, (address, &run_id), source, deviation == Deviation::StrayMaster) {
         *free_slots = free_slots.saturating_sub(1);
     }
+}
+
+/// Whether a failover that waited or was aborted has left a replica disconnected. The primary needs it to confirm writes.
+pub(super) fn was_disconnected(group: &Group, info: &InstanceInfo) -> bool {
+    group.manages_minimum() && info.has_stepped_down()
 }
 
 /// Whether a replica has lost its link because the primary has moved to another address. Had the primary restarted in place, the replica
@@ -282,8 +288,7 @@ fn due(
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
-        // An aborted failover left this replica disconnected, and the primary needs it to confirm writes.
-        Deviation::WrongPrimary if builder.group.manages_minimum() && info.has_stepped_down() => 0,
+        Deviation::WrongPrimary if was_disconnected(builder.group, info) => 0,
         // The instance has just joined through another replica, and cannot confirm writes while it is chained.
         Deviation::WrongPrimary if builder.group.manages_minimum() && follows_replica() => 0,
         Deviation::WrongPrimary if builder.group.replicates_from_keeper(info) => keepers::UNLINKED_MS,

@@ -74,6 +74,11 @@ impl Group {
 }
 
 impl InstanceInfo {
+    /// Whether the instance is connected to its primary, for the replication stream or a full resync.
+    pub fn has_link(&self) -> bool {
+        self.primary_link_up || self.sync_in_progress
+    }
+
     /// Whether the instance is receiving a full resync or loading its dataset.
     pub fn is_syncing_or_loading(&self) -> bool {
         self.sync_in_progress || self.loading

@@ -52,7 +52,7 @@ pub(super) fn unlinked_at(
 ) -> BTreeMap<Address, Unlinked> {
     let since = |address: &Address| {
         let (info, at) = builder.info(*address).filter(|_| builder.accepts_commands(*address))?;
-        if info.role == Role::Replica && (info.primary_link_up || info.sync_in_progress) {
+        if info.role == Role::Replica && info.has_link() {
             return None;
         }
         // The link may have been up between two INFOs, so check the replica's own downtime counter. Trust it only while
@@ -266,7 +266,7 @@ fn require_before_restart(
 /// a firewall also refuses connections, and the primary behind it needs its replicas.
 pub(crate) fn guard_waiting_replicas(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
-    let is_linked = |(address, _): (&Address, _)| answer(builder, *address).is_some_and(|info| info.primary_link_up);
+    let is_linked = |(address, _): (&Address, _)| answer(builder, *address).is_some_and(|info| info.has_link());
     let is_closed = builder.sighting(group.primary).is_some_and(|seen| seen.refused);
     if group.manages_minimum() && !group.unproven && is_closed && !group.replicas().any(is_linked) {
         disconnect_all(builder);

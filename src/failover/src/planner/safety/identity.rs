@@ -113,7 +113,7 @@ fn foreign_link(
     }
     let (host, port) = (&info.primary_host, info.primary_port);
     let source = match info.primary {
-        Some(source) if info.primary_link_up || info.sync_in_progress || member.run_id.is_none() => source.to_string(),
+        Some(source) if info.has_link() || member.run_id.is_none() => source.to_string(),
         // An unknown host name may resolve to the primary. Only a foreign replication id after the sync disproves that.
         None if host.parse::<IpAddr>().is_err() && info.is_streaming() && info.keys > 0 => {
             info.lineage.as_ref().and(group.primary_lineage())?;

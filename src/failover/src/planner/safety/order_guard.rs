@@ -9,6 +9,7 @@ use cfgserver_model::{
     Verdict,
 };
 
+use crate::planner::repair::was_disconnected;
 use crate::planner::safety::identity;
 use crate::planner::safety::sync_source::has_lost_data;
 use crate::planner::same_process::is_primary_itself;
@@ -116,9 +117,10 @@ pub(crate) fn broken_rule(
         .failover
         .as_ref()
         .filter(|open| open.stage == FailoverStage::Promote);
-    // A replica of a former keeper, or of a former address of the primary, is repointed even while automatic failover is
-    // off: the primary may refuse writes until that replica is back. The planner tells these sources from others.
-    let follows_no_member = || info.is_some_and(|info| group.external_upstream(info).is_some());
+    // A replica of a former keeper or of a former address of the primary, and one that the leader has disconnected, is repointed even while
+    // automatic failover is off: the primary may refuse writes until that replica is back. The planner tells these sources from others.
+    let follows_no_member =
+        || info.is_some_and(|info| group.external_upstream(info).is_some() || was_disconnected(group, info));
     match order {
         Order::Promote => {
             let committed = promoting.is_some_and(|open| open.candidates().any(|one| one == (address, run_id)));

@@ -26,7 +26,8 @@ const FRESH_WITHIN_MS: DurationMs = 500;
 pub(crate) struct SuspectPrimary {
     /// When this leader first noticed it.
     pub(crate) at: Instant,
-    is_restarted: bool,
+    /// Otherwise it was promoted with a stale mark.
+    pub(crate) is_restarted: bool,
     /// The primary started without keys and still has none, although the group had keys.
     pub(crate) is_emptied: bool,
     pub(crate) run_id: RunId,
