@@ -32,6 +32,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::follow_method::FollowMethod;
+use super::liveness;
 use super::process::ProxyProcess;
 use super::sockets::SocketOwner;
 
@@ -57,9 +58,28 @@ pub(super) struct FormerPrimary {
     /// The pool's `redis_auth`; empty if unset.
     pub(super) password: String,
     pub(super) method: FollowMethod,
-    /// The connections to close, if other host names still resolve to this address; `None` closes
-    /// all.
-    pub(super) connections: Option<BTreeSet<SocketAddr>>,
+    pub(super) connections: StaleConnections,
+}
+
+/// Which of the proxy's connections to a former primary are closed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum StaleConnections {
+    All,
+    /// Other host names still resolve to the address, so only those that exist once the proxy has seen the change.
+    Existing,
+    /// The same, while the agent waits for the proxy.
+    Awaited,
+    Listed(BTreeSet<SocketAddr>),
+}
+
+impl StaleConnections {
+    fn contains(&self, connection: &SocketAddr) -> bool {
+        match self {
+            Self::All => true,
+            Self::Existing | Self::Awaited => false,
+            Self::Listed(listed) => listed.contains(connection),
+        }
+    }
 }
 
 /// For each former primary that responds, the time of the first CLIENT KILL.
@@ -123,13 +143,19 @@ impl FormerConnections {
         self.0.has_new.notify_one();
     }
 
+    /// Spares future connections to `present`, the addresses that names are about to resolve to: a primary may be moving back. Those
+    /// that are open now are still closed, because the name may be that of a read pool.
+    pub(super) fn spare(&self, present: &BTreeSet<Address>, process: &ProxyProcess) {
+        let is_returning =
+            |former: &FormerPrimary| former.connections == StaleConnections::All && present.contains(&former.address);
+        self.0
+            .list(is_returning, |to| process.connections(&self.0.listen(), to));
+    }
+
     /// Schedules closing the connections to `new` of the proxy that listens on `listen`.
-    /// Connections to `present`, the addresses that names currently resolve to, are kept: a primary
-    /// may have just moved back.
-    pub(super) fn close(&self, new: Vec<FormerPrimary>, present: &BTreeSet<Address>, listen: &str, now: Instant) {
+    pub(super) fn close(&self, new: Vec<FormerPrimary>, listen: &str, now: Instant) {
         listen.clone_into(&mut lock(&self.0.listen));
         let mut formers = lock(&self.0.formers);
-        formers.retain(|address, (former, _)| former.connections.is_some() || !present.contains(address));
         // Do not wake the task: a scan for only the known former primaries would delay the scan for the next ones.
         if new.is_empty() && !formers.is_empty() {
             return;
@@ -143,7 +169,7 @@ impl FormerConnections {
 
 impl FormerPrimaryState {
     async fn run(self: Arc<Self>, process: ProxyProcess, clock: Clock, changed: Arc<Notify>) {
-        let find = || process.find(lock(&self.listen).clone());
+        let find = || process.find(self.listen());
         let mut was_seen = false;
         let mut answering = FirstKillTimes::new();
         loop {
@@ -154,7 +180,10 @@ impl FormerPrimaryState {
                 let proxy = find().await;
                 was_seen |= proxy.is_some();
                 match &proxy {
-                    Some(proxy) => self.look(proxy, &mut answering, clock.now()).await,
+                    Some(proxy) => {
+                        self.list_existing(proxy).await;
+                        self.look(proxy, &mut answering, clock.now()).await;
+                    }
                     None => self.miss(was_seen, clock.now()),
                 }
                 if lock(&self.must_restart).is_some() {
@@ -165,6 +194,41 @@ impl FormerPrimaryState {
                 let pause = pause.map_or(CALL_TIMEOUT, |(_, pause)| *pause);
                 let _ = tokio::time::timeout(pause, self.has_new.notified()).await;
             }
+        }
+    }
+
+    fn listen(&self) -> String {
+        lock(&self.listen).clone()
+    }
+
+    /// Limits the selected former primaries to the connections that `open` finds.
+    fn list(
+        &self,
+        is_selected: impl Fn(&FormerPrimary) -> bool,
+        open: impl FnOnce(&BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>>,
+    ) {
+        let mut formers = lock(&self.formers);
+        let selected = formers.values_mut().map(|(former, _)| former);
+        let selected = Vec::from_iter(selected.filter(|former| is_selected(former)));
+        let mut open = open(&selected.iter().map(|former| former.address).collect());
+        for former in selected {
+            former.connections = StaleConnections::Listed(open.remove(&former.address).unwrap_or_default());
+        }
+    }
+
+    /// Lists the existing connections once the proxy has answered a request. It may have looked a name up just before the change, and
+    /// connect after it. It has one thread, so that is over when it answers.
+    async fn list_existing(&self, proxy: &SocketOwner) {
+        let mut is_due = false;
+        for (former, _) in lock(&self.formers).values_mut() {
+            if former.connections == StaleConnections::Existing {
+                (former.connections, is_due) = (StaleConnections::Awaited, true);
+            }
+        }
+        if is_due {
+            liveness::answers(&self.listen(), CALL_TIMEOUT).await;
+            let is_awaited = |former: &FormerPrimary| former.connections == StaleConnections::Awaited;
+            self.list(is_awaited, |to| proxy.connections(to));
         }
     }
 
@@ -190,8 +254,8 @@ impl FormerPrimaryState {
         let formers: Vec<(FormerPrimary, Instant)> = lock(&self.formers).values().cloned().collect();
         let mut open = proxy.connections(&formers.iter().map(|(former, _)| former.address).collect());
         for (former, _) in &formers {
-            if let (Some(own), Some(open)) = (&former.connections, open.get_mut(&former.address)) {
-                open.retain(|connection| own.contains(connection));
+            if let Some(open) = open.get_mut(&former.address) {
+                open.retain(|connection| former.connections.contains(connection));
             }
         }
         open.retain(|_, connections| !connections.is_empty());
@@ -333,8 +397,69 @@ fn is_seen_directly(info: &Reply, open: &BTreeSet<SocketAddr>) -> bool {
 }
 
 #[cfg(test)]
+#[expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "the tests play a proxy with one blocking thread"
+)]
 mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::{TcpListener, TcpStream};
+
     use super::*;
+
+    /// Returns a state with one former primary, for a proxy in this process. Then the listeners of proxy and instance.
+    fn one_former(connections: StaleConnections) -> (Arc<FormerPrimaryState>, TcpListener, TcpListener) {
+        let [proxy, instance] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let at = instance.local_addr().unwrap();
+        let former = FormerPrimary {
+            address: Address::new(at.ip(), at.port()).unwrap(),
+            password: String::new(),
+            method: FollowMethod::Restart,
+            connections,
+        };
+        let state = Arc::<FormerPrimaryState>::default();
+        *lock(&state.listen) = proxy.local_addr().unwrap().to_string();
+        lock(&state.formers).insert(former.address, (former, Instant(0)));
+        (state, proxy, instance)
+    }
+
+    fn is_stale(state: &FormerPrimaryState, connection: &TcpStream) -> bool {
+        let local = connection.local_addr().unwrap();
+        let formers = lock(&state.formers);
+        formers.values().any(|(former, _)| former.connections.contains(&local))
+    }
+
+    #[tokio::test]
+    async fn a_connection_from_a_lookup_just_before_the_change_is_closed_on_a_shared_address() {
+        let (state, proxy, instance) = one_former(StaleConnections::Existing);
+        let (owner, at) = (
+            SocketOwner::of(&state.listen()).unwrap(),
+            instance.local_addr().unwrap(),
+        );
+        let connecting = std::thread::spawn(move || {
+            let (mut client, _) = proxy.accept().unwrap();
+            client.read_exact(&mut [0]).unwrap();
+            let late = TcpStream::connect(at).unwrap();
+            client.write_all(b"+PONG\r\n").unwrap();
+            (late, client)
+        });
+        state.list_existing(&owner).await;
+        let (late, _) = connecting.join().unwrap();
+        assert!(is_stale(&state, &late));
+        assert!(!is_stale(&state, &TcpStream::connect(at).unwrap()), "the read pool's");
+    }
+
+    #[tokio::test]
+    async fn a_read_pool_that_moves_to_a_former_primary_does_not_save_the_connection_of_the_writes() {
+        let (state, _proxy, instance) = one_former(StaleConnections::All);
+        let at = instance.local_addr().unwrap();
+        let writes = TcpStream::connect(at).unwrap();
+        let present = BTreeSet::from([Address::new(at.ip(), at.port()).unwrap()]);
+        FormerConnections(state.clone()).spare(&present, &ProxyProcess::new(Clock::start()));
+        assert!(is_stale(&state, &writes));
+        assert!(!is_stale(&state, &TcpStream::connect(at).unwrap()));
+    }
 
     #[test]
     fn an_instance_that_is_left_again_during_a_scan_is_not_forgotten() {
@@ -345,7 +470,7 @@ mod tests {
             },
             password: String::new(),
             method: FollowMethod::Restart,
-            connections: None,
+            connections: StaleConnections::All,
         };
         let (state, now) = (FormerPrimaryState::default(), Instant(WATCH_WINDOW_MS));
         for (since, is_kept) in [(now, true), (Instant(0), false)] {
@@ -364,7 +489,7 @@ mod tests {
             address: Address::new(at.ip(), at.port()).unwrap(),
             password: String::new(),
             method: FollowMethod::Restart,
-            connections: None,
+            connections: StaleConnections::All,
         };
         let open = BTreeSet::from([SocketAddr::new(at.ip(), 40_000)]);
         let disconnect = async { drop(listener.accept().await) };

@@ -69,7 +69,7 @@ impl Liveness {
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let listen = lock(&self.listen).clone();
-            unanswered = match listen.is_empty() || listen.starts_with('/') || answers(&listen, REPLY_TIMEOUT).await {
+            unanswered = match answers(&listen, REPLY_TIMEOUT).await {
                 true => 0,
                 false => unanswered + 1,
             };
@@ -86,8 +86,11 @@ impl Liveness {
 }
 
 /// Whether the proxy replies or closes the connection. Also true if it does not listen on this
-/// host, since nothing is known then.
-async fn answers(listen: &str, limit: Duration) -> bool {
+/// host with TCP, since nothing is known then.
+pub(super) async fn answers(listen: &str, limit: Duration) -> bool {
+    if listen.is_empty() || listen.starts_with('/') {
+        return true;
+    }
     let exchange = async {
         let mut stream = net::connect(listen, limit).await?;
         stream.write_all(PING).await?;

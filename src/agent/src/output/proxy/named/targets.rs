@@ -17,7 +17,7 @@ use crate::RoutingTable;
 use crate::config::{HostNamesConfig, ProxyConfig};
 use crate::output::command::CommandRunner;
 use crate::output::follow_method::FollowMethod;
-use crate::output::former::{FormerConnections, FormerPrimary};
+use crate::output::former::{FormerConnections, FormerPrimary, StaleConnections};
 use crate::output::names::{HostNamer, HostsBlock};
 use crate::output::plan::{RunningRing, ServerGroups, full_name};
 use crate::output::process::ProxyProcess;
@@ -238,10 +238,10 @@ impl NamedServers {
     /// which the proxy may have stray connections.
     fn point(&mut self, places: NameTargets, others: PoolInstances) {
         let now = self.clock.now();
-        // Stop closing connections to a returning primary before the names point to it.
+        // Spare a returning primary before the names point to it.
         // Otherwise its new connections would count as reopened, which disables host names for all servers.
         let present = places.values().chain(&self.layout.unnamed).copied().collect();
-        self.former.close(Vec::new(), &present, &self.layout.listen, now);
+        self.former.spare(&present, &self.process);
         if self.fault.is_none()
             && let Err(fault) = self.hosts.write(&meanings(places.iter().chain(&self.former_places)))
         {
@@ -258,7 +258,7 @@ impl NamedServers {
             }
         }
         self.former
-            .close(self.formers(left, &present), &present, &self.layout.listen, now);
+            .close(self.formers(left, &present), &self.layout.listen, now);
         self.places = places;
     }
 
@@ -277,17 +277,15 @@ impl NamedServers {
     }
 
     /// Builds the former primaries from the instances that names no longer point to. If another server
-    /// still points to one, only the connections open now are closed: a read pool must not stay
+    /// still points to one, only the existing connections are closed: a read pool must not stay
     /// connected to a promoted replica.
     fn formers(&self, left: PoolInstances, present: &BTreeSet<Address>) -> Vec<FormerPrimary> {
-        let shared = left.iter().map(|(_, address)| *address);
-        let shared: BTreeSet<Address> = shared.filter(|address| present.contains(address)).collect();
-        let open = self.process.connections(&self.layout.listen, &shared);
         let former = |(pool, address): (String, Address)| {
             let (password, method) = self.layout.pools.get(&pool)?.clone();
-            let connections = shared
-                .contains(&address)
-                .then(|| open.get(&address).cloned().unwrap_or_default());
+            let connections = match present.contains(&address) {
+                true => StaleConnections::Existing,
+                false => StaleConnections::All,
+            };
             Some(FormerPrimary {
                 address,
                 password,
