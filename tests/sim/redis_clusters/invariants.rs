@@ -143,12 +143,12 @@ impl World {
         self.judge_removal(at);
     }
 
-    /// A node is reset only while two others have its data.
+    /// A node is reset only while two others have its data. One that has restarted without data is no copy.
     pub(super) fn judge_reset(&mut self, at: Index) {
         self.coverage.mark("order: RESET");
         let server = &self.servers[at];
         let is_copy = |other: &Server| other.id != server.id && other.copy_of == server.copy_of && other.runs();
-        let is_needed = server.copy_of.is_some() && self.servers_where(is_copy).len() < 2;
+        let is_needed = server.copy_of.is_some() && !server.data.is_empty() && self.servers_where(is_copy).len() < 2;
         if is_needed && !self.has_fault_since(self.now) && self.state.drains().next().is_none() {
             self.fail("a needed copy is reset", at);
         }
