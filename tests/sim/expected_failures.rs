@@ -2,7 +2,7 @@
 
 use crate::record::Story;
 use crate::runner::Simulator;
-use crate::{confirmed_writes, full, groups, joined, redis_clusters, workloads};
+use crate::{confirmed_writes, groups, joined, redis_clusters, workloads};
 
 pub(crate) struct ExpectedFailure {
     pub(crate) simulator: &'static Simulator,
@@ -85,22 +85,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "62 s after the last fault: shard-1: A1 is no primary",
         cause: "The nodes are restored during a switchover, from a backup that is several switches old. The new primary has no replica \
             yet, and the group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &full::SIMULATOR,
-        seed: 4_293_258_631_000_000_123,
-        variant: 0,
-        invariant: "the last copy is not overwritten",
-        cause: "A candidate copies the emptied primary just before its promotion, which is aborted. It has keys later, as a stray master, and \
-            is pointed at the primary, which is still empty. The loss is reported",
-    },
-    ExpectedFailure {
-        simulator: &full::SIMULATOR,
-        seed: 4_843_108_000_000_135,
-        variant: 0,
-        invariant: "whoever has most of the history is the primary",
-        cause: "The primary restarts empty twice within two seconds, while the leader changes. It stays, although the replica, which is cut \
-            off from it, has 582 bytes of an earlier process. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -196,14 +180,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "65 s after the last fault: shard-1: A1 does not follow A0",
         cause: "All instances restart from files that show no position, and clients empty the primary's queue before the replicas are \
             attached. No INFO shows a key again, so the replicas seem to have the only ones",
-    },
-    ExpectedFailure {
-        simulator: &full::SIMULATOR,
-        seed: 924_632_230_000_000_035,
-        variant: 0,
-        invariant: "the last copy is not overwritten",
-        cause: "The primary restarts empty while the nodes are down. Clients write to it, and empty it again. A replica that an operator has \
-            promoted meanwhile still has one of those keys, and is pointed at it. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,

@@ -37,7 +37,7 @@ use crate::{panics, record};
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "full",
     command: "scripts/sim --full",
-    regression_seeds: &[1_797_820_690_000_000_321],
+    regression_seeds: &[1_797_820_690_000_000_321, 628_832_096_000_000_319],
     seeds: faults::SCRIPTS.len() as u64,
     goals,
     rare_goals: &[],

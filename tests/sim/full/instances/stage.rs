@@ -90,14 +90,19 @@ impl Stage {
     /// Now. Hosts run one after another through the same millisecond: it never goes back.
     pub(crate) fn clock(&mut self) -> u64 {
         if let Some(elapsed) = turmoil::sim_elapsed() {
-            self.now = self.now.max(START + elapsed.as_millis() as u64);
+            self.move_to(START + elapsed.as_millis() as u64);
         }
         self.now
     }
 
+    fn move_to(&mut self, now: u64) {
+        self.now = self.now.max(now);
+        self.fleet.now = self.now;
+    }
+
     /// What was planned until then happens.
     pub(super) fn advance(&mut self, now: u64) {
-        self.now = self.now.max(now);
+        self.move_to(now);
         self.fleet.look_at_streams(self.now);
         self.drain();
         while let Some(first) = self.planned.first().copied().filter(|first| first.0 <= self.now) {
