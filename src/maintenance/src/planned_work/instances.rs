@@ -9,7 +9,8 @@ use cfgserver_failover::planner::{
     missing_keys, needs_upgrade, promotion_blocker, promotion_risk, select, stranded_replica,
 };
 use cfgserver_model::{
-    Address, ClockReading, CollectMap, Group, InstanceInfo, Instant, Member, OrderBy, Role, Sighting, Verdict,
+    Address, ClockReading, CollectMap, Group, InstanceInfo, Instant, Member, MinimumProblem, OrderBy, Role, Sighting,
+    Verdict,
 };
 use cfgserver_state::{BEFORE_PROMOTION, State};
 
@@ -245,6 +246,25 @@ pub(super) fn drain_blocker(
 ) -> Option<Cow<'static, str>> {
     let is_cured = needs_upgrade(group, seen, address).is_some() && fault(group, seen, group.primary).is_none();
     out_of_sync(group, seen, address).filter(|_| !is_cured)
+}
+
+/// Whether the protection of `confirming-replicas` is about to rise, because it does not count every replica that is in sync yet. A
+/// replica that is down is no reason to wait. Nor is what only an operator can end: denied `CONFIG`, a sync tool, doubt after a restore.
+pub(super) fn is_protection_pending(group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
+    let Some(record) = group
+        .active_durability()
+        .filter(|record| record.problem != Some(MinimumProblem::Denied) && record.unidentified == 0 && !group.unproven)
+    else {
+        return false;
+    };
+    let in_sync = Vec::from_iter(
+        group
+            .replicas()
+            .filter(|(address, member)| member.quarantine.is_none() && fault(group, seen, **address).is_none()),
+    );
+    let reachable = in_sync.len().min(group.config.confirming_replicas as usize);
+    let is_counted = |(address, member): &(&Address, &Member)| record.confirmers.get(address) == Some(&member.run_id);
+    group.failover.is_some() || (record.required as usize) < reachable || !in_sync.iter().all(is_counted)
 }
 
 /// Whether an instance is down. One that rejects the nodes' credentials does not count: it answers,

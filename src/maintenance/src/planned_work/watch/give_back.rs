@@ -12,7 +12,7 @@ use cfgserver_state::PlannedWorkChange;
 use super::fleet::{GroupedReasons, ReconcilePass, begin_move};
 use super::{PlannedWorkReconciler, is_switching_over, own_on};
 use crate::planned_work::WaitReason;
-use crate::planned_work::instances::drain_blocker;
+use crate::planned_work::instances::{drain_blocker, is_protection_pending};
 use crate::planned_work::placement::PlacementGoal;
 
 impl PlannedWorkReconciler {
@@ -72,6 +72,11 @@ impl PlannedWorkReconciler {
                     reasons.add(address, fault);
                     self.refresh(fleet, group.id);
                 }
+            }
+            if drain.primaries.is_empty() && is_protection_pending(group, &seen) {
+                is_in_sync = false;
+                reasons.add(&group.name, "confirming-replicas is not in force again yet");
+                self.refresh(fleet, group.id);
             }
         }
         if drain.primaries.is_empty() && is_in_sync {

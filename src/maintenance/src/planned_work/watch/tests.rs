@@ -11,6 +11,7 @@ use super::*;
 use crate::planned_work::instances::GroupView;
 use crate::planned_work::{DrainBlocker, DrainBlockerKind, DrainPlan, PlannedRow, check_drain};
 
+mod confirmed_writes;
 mod next_primary;
 mod silent_proxies;
 mod wishes;
