@@ -365,10 +365,12 @@ impl Failover {
         [(self.candidate, &self.candidate_run_id)].into_iter().chain(twin)
     }
 
-    /// Whether, with `confirming-replicas`, the candidate refuses writes until its promotion is committed. A switchover needs no proof
-    /// about confirmed writes, but it keeps the promises.
-    pub fn fences_candidate(&self) -> bool {
-        self.kind == FailoverKind::Coordinated || self.check != DurabilityCheck::Waived
+    /// Returns the candidates that, with `confirming-replicas`, refuse writes until their promotion is committed. A switchover needs no
+    /// proof about confirmed writes, but it keeps the promises.
+    pub fn fenced_candidates(&self) -> impl Iterator<Item = Address> {
+        let are_fenced = self.kind == FailoverKind::Coordinated || self.check != DurabilityCheck::Waived;
+        self.candidates()
+            .filter_map(move |(address, _)| are_fenced.then_some(address))
     }
 
     /// Whether the failover may still end with or without a switch.

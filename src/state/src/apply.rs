@@ -46,6 +46,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
             Command::ApplyFleet { .. } => durability::check(state, state.groups()),
             _ => durability::check(state, touched.groups.iter().filter_map(|id| state.group(*id))),
         }
+        .and_then(|()| durability::check_pending_splits(state, &entry.command))
         .map(|()| outcome)
     });
     let result = result.and_then(|outcome| match invariants::check(state, &touched) {
@@ -350,7 +351,7 @@ impl<'a> ApplyContext<'a> {
         self.touched.groups.insert(group.id);
         self.changed = true;
         let before = self.state.group(group.id);
-        durability::follow_setting(before.map(Arc::as_ref), &mut group);
+        durability::follow_setting(self.state, before.map(Arc::as_ref), &mut group);
         if let Some(before) = before.filter(|_| self.level() >= HISTORIES_LEVEL) {
             group.carry_over_histories(before);
         }

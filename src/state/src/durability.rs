@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Durability, Group, GroupMode};
+use cfgserver_model::{Address, Durability, Failover, Group, GroupMode, GroupName, settings};
 
 use crate::apply::ApplyContext;
-use crate::{Rejection, State};
+use crate::{Command, Rejection, State};
 
 /// Feature level from which nodes know `confirming-replicas`.
 pub(super) const DURABILITY_LEVEL: u32 = 9;
@@ -21,7 +21,7 @@ pub(super) fn put(mut group: Group, change: &mut ApplyContext<'_>, record: &Dura
 }
 
 /// Starts, limits or ends the record according to the setting. Called whenever a group is stored.
-pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
+pub(super) fn follow_setting(state: &State, before: Option<&Group>, group: &mut Group) {
     let wanted = group.config.confirming_replicas;
     if wanted == 0 && group.durability.is_none() {
         return;
@@ -35,7 +35,11 @@ pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
         assume_nothing(group);
     }
     let mut record = group.durability.as_deref().cloned().unwrap_or_default();
-    record.configured.retain(|address| group.members.contains_key(address));
+    // The former primary of a split leaves with its minimum, and rejoins.
+    let may_rejoin = |address: &Address| state.joining_or_left_group(*address).is_some();
+    record
+        .configured
+        .retain(|address| group.members.contains_key(address) || may_rejoin(address));
     if wanted == 0 {
         record = Durability {
             configured: record.configured,
@@ -43,8 +47,10 @@ pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
         };
     } else {
         // The candidate of a failover gets a minimum before its promotion.
-        let failover = group.failover.as_ref().filter(|open| open.fences_candidate());
-        record.configured.extend(failover.map(|open| open.candidate));
+        let candidates = group.failover.iter().flat_map(Failover::fenced_candidates);
+        record
+            .configured
+            .extend(candidates.filter(|address| group.members.contains_key(address)));
         record.configured.insert(group.primary);
         record.confirmers.remove(&group.primary);
         record.required = record.required.min(wanted);
@@ -58,6 +64,16 @@ pub(super) fn follow_setting(before: Option<&Group>, group: &mut Group) {
 pub(super) fn assume_nothing(group: &mut Group) {
     let members = Vec::from_iter(group.members.keys().copied());
     restart(group, members);
+}
+
+/// Restarts the record from a backup. Any member may have been given a minimum since.
+pub(super) fn after_restore(group: &mut Group) {
+    assume_nothing(group);
+    if group.manages_minimum()
+        && let Some(record) = group.durability.as_mut().map(Arc::make_mut)
+    {
+        record.configured.extend(group.members.keys());
+    }
 }
 
 /// Restarts the record for the group's present primary, with no protection in force. `also` may confirm writes besides those on record.
@@ -81,6 +97,15 @@ pub(super) fn restart(group: &mut Group, also: impl IntoIterator<Item = Address>
     group.durability = Some(Arc::new(record));
 }
 
+/// Tells the new half of a split which of its members may have a minimum, so that it clears them even without the setting.
+pub(super) fn pass_on(whole: &Group, half: &mut Group) {
+    if let Some(record) = &whole.durability {
+        let own = Arc::make_mut(half.durability.get_or_insert_default());
+        own.configured.extend(&record.configured);
+    }
+    assume_nothing(half);
+}
+
 /// Moves the entries of members whose addresses change. An instance that is forgotten keeps its entry: it may still confirm writes.
 pub(super) fn readdress(group: &mut Group, moved: impl Fn(Address) -> Option<Address>) {
     let Some(record) = group.durability.as_mut().map(Arc::make_mut) else {
@@ -98,12 +123,41 @@ pub(super) fn readdress(group: &mut Group, moved: impl Fn(Address) -> Option<Add
 
 /// Rejects the first of these groups whose `confirming-replicas` cannot keep its promises.
 pub(super) fn check<'a>(state: &State, groups: impl Iterator<Item = &'a Arc<Group>>) -> Result<(), Rejection> {
-    for group in groups.filter(|group| holds_minimum(group)) {
-        if let Some(why) = conflict(state, group) {
-            return Err(Rejection::Conflict(
-                format!("group {}: confirming-replicas {why}", group.name).into(),
-            ));
+    groups
+        .into_iter()
+        .try_for_each(|group| check_group(state, &group.name, group))
+}
+
+/// After a change of settings, checks the groups that pending splits will create: a cutover must not be rejected once the old primary has
+/// stepped down.
+pub(super) fn check_pending_splits(state: &State, command: &Command) -> Result<(), Rejection> {
+    if !matches!(
+        command,
+        Command::ApplyFleet { .. } | Command::Set { .. } | Command::Configure { .. }
+    ) {
+        return Ok(());
+    }
+    for (_, name, split) in state.splits().filter(|(_, _, split)| split.is_pending()) {
+        let Some(whole) = state.group_named(split.from.as_str()) else {
+            continue;
+        };
+        let mut half = Group::clone(whole);
+        (half.config, half.own.redis) = (state.inherited(whole), split.own.redis.clone());
+        for setting in &split.own.settings {
+            _ = settings::apply(&mut half.config, setting);
         }
+        check_group(state, name, &half)?;
+    }
+    Ok(())
+}
+
+fn check_group(state: &State, name: &GroupName, group: &Group) -> Result<(), Rejection> {
+    if holds_minimum(group)
+        && let Some(why) = conflict(state, group)
+    {
+        return Err(Rejection::Conflict(
+            format!("group {name}: confirming-replicas {why}").into(),
+        ));
     }
     Ok(())
 }

@@ -109,7 +109,7 @@ impl State {
         for group in self.groups().cloned().collect::<Vec<_>>() {
             let mut group = Arc::unwrap_or_clone(group);
             forget_since_when(&mut group);
-            durability::assume_nothing(&mut group);
+            durability::after_restore(&mut group);
             self.put(Group {
                 failover: None,
                 outage: None,

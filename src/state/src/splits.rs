@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::ApplyContext;
 use crate::{
-    AppliedGroup, BEGUN_SPLITS_LEVEL, DesiredMembers, Rejection, State, SwitchProof, failover, groups, halves, members,
+    AppliedGroup, BEGUN_SPLITS_LEVEL, DesiredMembers, Rejection, State, SwitchProof, durability, failover, groups,
+    halves, members,
 };
 
 /// Feature level from which all nodes support splits.
@@ -181,6 +182,7 @@ pub(super) fn cut_over(
     failover::record(&mut new, twin.address, proof, None);
     (new.hosts, new.epoch, new.config_epoch) = (hosts, group.epoch, group.epoch);
     new.histories.clone_from(&group.histories);
+    durability::pass_on(group, &mut new);
     let steps = new
         .replicas()
         .map(|(address, _)| (*address, ReconfStep::Waiting))

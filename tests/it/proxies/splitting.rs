@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use cfgserver_io::testing::fail_points::FailPoint;
 use cfgserver_test_support::{
-    Client, Cluster, Lab, Node, Redis, cfgserver, has_program, is_long_run, now, number_from_environment, shown,
-    wait_until,
+    Client, Cluster, FAILOVER, Lab, Node, Redis, cfgserver, has_program, is_long_run, now, number_from_environment,
+    shown, wait_until,
 };
 
 use crate::proxies::agent::{Agent, runs_nutcracker};
@@ -339,6 +339,59 @@ fn a_server_of_a_ketama_pool_is_split_behind_its_proxy() {
         is_moved && Client::connect(port).and_then(set).is_ok_and(|reply| reply.is_ok())
     });
     servers.clear();
+}
+
+/// Splits a pair whose pool or group has `confirming-replicas`, as `add_setting` writes it. The node ends after both promotions, when a
+/// next leader that reaches neither candidate would keep the old primary. Both halves must end with these `min-replicas-to-write`.
+fn split_with_confirming_replicas(add_setting: fn(String) -> String, minimums: [&str; 2]) {
+    let Some(lab) = Lab::with_stop_points() else { return };
+    let mut node = Cluster::start(&lab, 1).nodes.remove(0);
+    let servers = ["s1", "b-s1"].map(|name| (name.to_owned(), [(); 2].map(|()| Redis::start(&lab, &[]))));
+    let instances = || servers.iter().flat_map(|(_, instances)| instances);
+    let has_minimum = |redis: &Redis, value| {
+        let name = "min-replicas-to-write";
+        redis.call(&["CONFIG", "GET", name]).field(name) == Some(value)
+    };
+    node.apply_fleet(&add_setting(file(&servers[..1])));
+    assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
+    wait_until("the primary has its minimum", FAILOVER, || {
+        has_minimum(&servers[0].1[0], "1")
+    });
+
+    node.stop_at(FailPoint::BeforeComplete.name());
+    apply(&node, &lab, &add_setting(file(&servers)), &[]);
+    wait_until("the node ends after both promotions", LIMIT, || !node.is_running());
+    let promoted = Vec::from_iter(instances().filter(|redis| redis.info("role") == "master"));
+    assert_eq!(promoted.len(), 2);
+    for redis in &promoted {
+        let refusal = redis.call(&["SET", "early", "1"]);
+        assert!(refusal.to_string().contains("NOREPLICAS"), "{}: {refusal}", redis.port);
+    }
+
+    node.disarm();
+    node.start();
+    wait_until("the split is done", LIMIT, || {
+        let left = node.try_call(&["CFG", "CHANGES"]);
+        left.is_some_and(|left| left.to_string().contains("nothing is left to do"))
+    });
+    for (redis, minimum) in promoted.into_iter().zip(minimums) {
+        wait_until("the half accepts writes", FAILOVER, || {
+            has_minimum(redis, minimum) && redis.call(&["SET", "late", "1"]).is_ok()
+        });
+    }
+    wait_until("no replica has a minimum", FAILOVER, || {
+        instances().all(|redis| redis.info("role") == "master" || has_minimum(redis, "0"))
+    });
+}
+
+#[test]
+fn with_confirming_replicas_both_candidates_refuse_writes_until_the_split_is_committed() {
+    split_with_confirming_replicas(|file| file + "confirming-replicas = 1\n", ["1", "1"]);
+}
+
+#[test]
+fn a_new_half_without_confirming_replicas_keeps_no_minimum() {
+    split_with_confirming_replicas(|file| file + "[groups.sigma-s1]\nconfirming-replicas = 1\n", ["1", "0"]);
 }
 
 fn split_while_the_leader_dies_at(point: FailPoint) {

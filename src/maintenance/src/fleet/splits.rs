@@ -416,13 +416,15 @@ fn against(
              proxy's configuration"
         ));
     }
-    faults.extend(parting.iter().find_map(|address| lacks_replicas(draft, *address)));
+    if !group.manages_minimum() {
+        faults.extend(parting.iter().find_map(|address| lacks_replicas(draft, *address)));
+    }
     match draft.input.samples.get(name) {
         Some(Ok(sample)) => {
             faults.extend(foreign(draft, split, name, &sample.keys));
             // Two of the remaining instances are not replicas: the detached old primary, and the new primary.
             let replicas = staying.len().saturating_sub(2) as u64;
-            if sample.min_replicas > replicas {
+            if sample.min_replicas > replicas && !group.manages_minimum() {
                 let needed = sample.min_replicas;
                 faults.push(format!(
                     "min-replicas-to-write is {needed}, but until all proxies are up to date, the half that {name} keeps has only \

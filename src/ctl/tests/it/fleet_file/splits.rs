@@ -269,3 +269,32 @@ fn instances_that_copy_the_group_already_need_not_join_it() {
         "two stay"
     );
 }
+
+#[test]
+fn a_pair_with_confirming_replicas_is_split_unless_the_new_half_conflicts_with_the_setting() {
+    let file = |servers, rest| format!("{}confirming-replicas = 1\n{rest}", fleet("modula", servers));
+    let mut cluster = Cluster::new();
+    cluster.apply(&file(&[S1], ""));
+    let sample = GroupSample {
+        keys: Vec::new(),
+        min_replicas: 1,
+    };
+    cluster.samples.insert(GroupName::new("p-s1").unwrap(), Ok(sample));
+    for (own, why) in [
+        (
+            "[groups.p-b-s1]\nmode = \"observe\"\nconfirming-replicas = 0\n",
+            "needs mode manage",
+        ),
+        (
+            "[groups.p-b-s1.redis]\nmin-replicas-to-write = 1\n",
+            "manages min-replicas-to-write",
+        ),
+    ] {
+        let (_, text) = cluster.refusal(&request(&file(&[S1, NEW1], own)));
+        assert!(
+            text.contains(&format!("group p-b-s1: confirming-replicas {why}")),
+            "{text}"
+        );
+    }
+    assert_eq!(parted(&cluster.apply(&file(&[S1, NEW1], "")).changes).len(), 1);
+}

@@ -168,7 +168,7 @@ pub(crate) fn release_candidate(builder: &mut PlanBuilder<'_>, failover: &Failov
         .group
         .durability
         .as_ref()
-        .is_some_and(|record| record.minimum == 0);
+        .is_some_and(|record| record.minimum == 0 && record.configured.contains(&candidate));
     if has_no_minimum && builder.info(candidate).is_some_and(is_fenced) {
         order_with_backoff(builder, (candidate, run_id), Order::Require { replicas: 0 });
     }
@@ -232,7 +232,10 @@ pub(crate) fn before_stepping_down(
     let Some(record) = builder.group.active_durability() else {
         return false;
     };
-    let is_pending = failover.fences_candidate() && !fence_candidate(builder, failover.candidate);
+    let mut is_pending = false;
+    for candidate in failover.fenced_candidates() {
+        is_pending |= !fence_candidate(builder, candidate);
+    }
     if is_pending {
         builder.wake_by(builder.now.plus(NOTICE_MS));
     }

@@ -153,8 +153,9 @@ pub(crate) fn broken_rule(
             (!is_allowed).then_some("only replicas that can confirm writes are disconnected")
         }
         Order::Require { replicas } => {
+            let is_candidate = |open: &Failover| open.candidates().any(|(candidate, _)| candidate == address);
             let is_allowed = group.durability.as_ref().is_some_and(|record| match promoting {
-                Some(open) if address == open.candidate && address != group.primary => *replicas > 0,
+                Some(open) if is_candidate(open) && address != group.primary => *replicas > 0,
                 _ if address != group.primary => *replicas == 0 && info.is_some_and(|info| info.role == Role::Replica),
                 Some(_) => *replicas >= record.minimum,
                 None => *replicas == record.minimum,

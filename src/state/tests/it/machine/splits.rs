@@ -333,3 +333,23 @@ fn the_former_primary_can_be_given_a_half_back() {
     assert_eq!(world.state.former_primary(&world.group("g")), None);
     assert_eq!(world.state.joining_or_left_group(at(1)), None);
 }
+
+#[test]
+fn both_halves_remember_which_instances_have_a_minimum_even_without_confirming_replicas() {
+    let set = |replicas| Command::Set {
+        name: name("g"),
+        settings: vec![Setting::ConfirmingReplicas(replicas)],
+    };
+    let mut world = splitting();
+    world.done(set(1));
+    world.done(open(&world));
+    world.done(complete(&world));
+    world.done(set(0));
+    let configured = |group| world.group(group).durability.clone().unwrap().configured.clone();
+    assert_eq!(configured("g"), BTreeSet::from([at(1), at(2)]));
+    assert_eq!(
+        configured("n"),
+        BTreeSet::from([at(1), at(4)]),
+        "either half can take the former primary back"
+    );
+}
