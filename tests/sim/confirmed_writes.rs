@@ -66,6 +66,12 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         2477,
         2_080_625_838_000_002_199,
         2_092_044_032_000_019_813,
+        844_346_117_000_006_281,
+        4_192_430_023_000_003_052,
+        4_192_430_023_000_009_770,
+        4_192_430_023_000_015_723,
+        3_535_807_312_000_005_177,
+        3_535_807_312_000_008_352,
     ],
     seeds: 100,
     goals,
@@ -73,6 +79,14 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     long_sweep: 20_000,
     run: |seed, story| groups::run(Simulation::new(seed, Settings::draw_for_confirmed_writes, story)),
 };
+
+/// Like `regression_seeds`, for failures that only a variant of the seed has shown.
+pub(crate) const REGRESSION_VARIANTS: &[(u64, u64)] = &[
+    (2_080_625_838_000_003_009, 62),
+    (1_477_334_207_000_000_778, 302),
+    (1_357_386_989_000_002_347, 110),
+    (3_056_926_329_000_003_856, 28),
+];
 
 fn goals() -> Vec<&'static str> {
     let situations = [

@@ -56,8 +56,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 8_205_454,
-        variant: 142,
-        invariant: "65 s after the last fault: shard-1: A0 is no primary",
+        variant: 380,
+        invariant: "65 s after the last fault: shard-1: A2 is no primary",
         cause: "A switchover is undone after the old primary has stepped down, and before any replica vouches. The primary restarts as \
             a replica whose files show no position. No write is lost, and status names the command",
     },
@@ -80,16 +80,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_000_778,
-        variant: 440,
-        invariant: "62 s after the last fault: shard-1: A1 is no primary",
-        cause: "The nodes are restored during a switchover, from a backup that is several switches old. The new primary has no replica \
-            yet, and the group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_004_123,
-        variant: 69,
+        variant: 97,
         invariant: "60 s after the last fault: A1 has Minimum",
         cause: "The nodes are restored just after a failover, from a backup from before it. The group waits for an operator, and \
             the former primary keeps its minimum",
@@ -126,14 +118,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "An unrelated server takes the address of an instance 50 ms after that has joined, before the leader has recorded its paths",
     },
     ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 3_056_926_329_000_003_856,
-        variant: 28,
-        invariant: "80 s after the last fault: shard-1: A1 is no primary",
-        cause: "A switchover begins just after the nodes were restored. The primary restarts after it has stepped down, from files \
-            that show no position. No write is lost, and status names the command",
-    },
-    ExpectedFailure {
         simulator: &redis_clusters::SIMULATOR,
         seed: 2_655_263_809_000_000_120,
         variant: 0,
@@ -148,14 +132,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "a split loses no write",
         cause: "An instance of another group takes the dead primary's address, and is promoted there 0.6 s after the failover. One proxy \
             has not restarted yet, and still sends the first group's keys to that address",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 844_346_117_000_006_281,
-        variant: 0,
-        invariant: "confirmed writes survive: A0 has the confirmed",
-        cause: "Both instances of a group without persistence crash. The primary returns empty, and is accepted while the replica loads the \
-            file of its last full resync. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -228,14 +204,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "the primary keeps taking writes",
         cause: "The leader dies right after a promotion, which the next one aborts because the candidate is cut off. The old primary \
             starts with its minimum, and without a replica",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_080_625_838_000_003_009,
-        variant: 62,
-        invariant: "confirmed writes survive: A1 has the confirmed",
-        cause: "Both instances of a group without persistence crash. The replica returns with the file of its last full resync, which \
-            does not replace the emptied primary. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -312,14 +280,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 4_192_430_023_000_003_052,
-        variant: 0,
-        invariant: "confirmed writes survive: A0 has the confirmed",
-        cause: "Both instances of a group without persistence crash during a failover, and return together. The candidate has the file \
-            of its last full resync, which does not replace the emptied primary. The loss is reported",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 4_192_430_023_000_009_213,
         variant: 0,
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
@@ -328,27 +288,11 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 4_192_430_023_000_009_770,
-        variant: 0,
-        invariant: "one primary takes writes",
-        cause: "The nodes are restored from a backup that lacks a failover, and the successor restarts at an address that they do not \
-            know. They take the former primary for the present one",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 4_192_430_023_000_012_418,
         variant: 0,
         invariant: "80 s after the last fault: A0 has Minimum",
         cause: "With a setting of 2, the primary and one replica restart from files that show no position. The other replica has \
             priority 0. No write is lost, and status names the command",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 4_192_430_023_000_015_723,
-        variant: 0,
-        invariant: "confirmed writes survive: A3 has the confirmed",
-        cause: "All instances of a group without persistence crash, and the primary returns first, empty. Dead replicas without \
-            persistence are not awaited, but one returns with the file of its last full resync. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -400,19 +344,35 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_477_334_207_000_000_778,
-        variant: 302,
-        invariant: "the primary keeps taking writes",
-        cause: "The nodes are restored just before they would release a switchover's candidate, and the setting is then turned off. \
-            The adopted primary keeps its minimum for more than two seconds",
+        seed: 3_535_807_312_000_001_982,
+        variant: 0,
+        invariant: "confirmed writes survive: a1 lacks",
+        cause: "The primary loses its data, and its only replica restarts from an old snapshot. The later writes are left only on \
+            instances that an operator has removed from the group",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 1_357_386_989_000_002_347,
-        variant: 110,
+        seed: 3_535_807_312_000_013_655,
+        variant: 0,
         invariant: "confirmed writes survive: A1 has the confirmed",
-        cause: "The primary of a group without persistence restarts empty twice. The replicas have copied the process in between, \
-            which no node saw, so they do not count as copies. The loss is reported",
+        cause: "The primary restarts empty after clients have emptied its queue. The only replica with keys was cut off before that, so \
+            its keys count as deleted. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_535_807_312_000_005_853,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while the primary hangs, and it crashes before they have seen it. It then waits under cfgserver \
+            run for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_535_807_312_000_012_409,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A3 is no primary",
+        cause: "The nodes are restored during a failover, from a backup that is several switches old, and the setting is turned off. No \
+            instance shows a replication id that the backup knows",
     },
 ];
 

@@ -76,9 +76,13 @@ fn deny_config_set(redis: &Redis) {
 
 #[track_caller]
 fn wait_keys_seen(node: &Node) {
-    wait_until("the node has seen the key on every instance", FAILOVER, || {
+    wait_until("the node has seen keys on every instance", FAILOVER, || {
         let instances = status(node, &[GROUP])["instances"].clone();
-        instances.as_array().unwrap().iter().all(|one| one["keys"] == 1)
+        instances
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|one| one["keys"].as_u64() > Some(0))
     });
 }
 
@@ -267,6 +271,41 @@ fn a_backup_that_is_restored_in_a_paused_group_reaches_the_replica_of_a_waiting_
         group.at(replica).call(&["SCARD", "numbers"]) == Value::Integer(10)
     });
     write_confirmed(&mut group.at(primary).client().unwrap(), 20..21);
+}
+
+#[test]
+fn without_persistence_the_file_of_the_last_full_resync_replaces_an_emptied_primary() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start_with(&lab, GROUP, 1, &["appendonly no", "save \"\""]);
+    let [primary, replica] = [0, 1].map(|at| group.members[at].port);
+    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
+    group.at(replica).kill();
+    group.at(replica).restart_empty();
+    group.wait_all_follow(primary);
+    let node = protect(&lab, &group);
+    wait_keys_seen(&node);
+
+    [replica, primary].into_iter().for_each(|port| group.at(port).kill());
+    group.at(primary).restart_empty();
+    holds_for("the empty primary refuses writes", BEYOND_LEASE, || {
+        group.at(primary).call(&["SET", "new", "1"]).is_error()
+    });
+    // Without this delay, the replica would copy the empty primary before any node could see its data.
+    assert!(
+        group
+            .at(primary)
+            .call(&["CONFIG", "SET", "repl-diskless-sync", "yes"])
+            .is_ok()
+    );
+    assert!(
+        group
+            .at(primary)
+            .call(&["CONFIG", "SET", "repl-diskless-sync-delay", "60"])
+            .is_ok()
+    );
+    group.at(replica).restart();
+    assert_eq!(wait_successor(&node, primary), replica);
+    assert_eq!(group.at(replica).call(&["SCARD", "numbers"]), Value::Integer(10));
 }
 
 /// No confirmed write should be lost. But a primary that restarts outside `cfgserver run` gets replicas before any node can look at it,

@@ -172,6 +172,12 @@ fn check_primary(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
     if info.role != Role::Primary || known != Some(&info.run_id) {
         return Err(FailoverRefusal::NoGoodPrimary("it was restarted or is not a master"));
     }
+    // A switchover would lift the fence of a primary that may have been replaced since the backup.
+    if input.group.unproven && input.group.manages_minimum() {
+        return Err(FailoverRefusal::NoGoodPrimary(
+            "the nodes were restored, and it may have been replaced since the backup: see cfgserver status",
+        ));
+    }
     if info.loading {
         return Err(FailoverRefusal::NoGoodPrimary("it is loading its data"));
     }

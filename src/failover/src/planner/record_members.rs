@@ -92,6 +92,18 @@ pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -
     Some(learn(builder, [(address, accepted)].into()))
 }
 
+/// Returns the command that records the replicas, if the candidate has synced with a process of the primary whose replication id no node
+/// saw. The failover would otherwise take that data for another group's, and abort.
+pub(super) fn record_resync(builder: &mut PlanBuilder<'_>, candidate: Address) -> Option<Command> {
+    let (group, (info, _)) = (builder.group, builder.info(candidate)?);
+    if !synced_foreign_data(group, group.members.get(&candidate), &info) {
+        return None;
+    }
+    let mut members = changed_members(builder);
+    members.retain(|address, updated| *address != group.primary && updated.synced);
+    members.contains_key(&candidate).then(|| learn(builder, members))
+}
+
 /// Returns the updated records of members whose INFO differs from what is recorded.
 pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address, Member> {
     let mut changes = BTreeMap::new();
@@ -312,7 +324,8 @@ pub(super) fn kept_its_data(
     let seen = builder.info(primary).map(|(primary, _)| primary);
     let is_master = seen.is_none_or(|primary| primary.role == Role::Primary);
     // While the recorded primary runs, an unlinked replica with another id has just been repointed from elsewhere.
-    let is_running = builder.is_connected(primary) && builder.state.suspect_primary.is_none();
+    let is_running =
+        builder.is_connected(primary) && builder.sees_up(primary) && builder.state.suspect_primary.is_none();
     let is_origin = is_master && builder.group.failover.is_none() && (info.primary_link_up || !is_running);
     let has_copied_primary = freshness::has_replicated(info)
         && (info.primary == Some(primary) && is_origin || builder.group.shares_history_with(info));

@@ -308,7 +308,11 @@ fn has_more_of_its_stream(builder: &PlanBuilder<'_>, address: Address, candidate
 }
 
 /// Returns the position of a replica with data from a process of the primary that no node saw, and that has ended.
-fn unseen_position(builder: &PlanBuilder<'_>, record: &Durability, address: Address) -> Option<ReplicationPosition> {
+pub(crate) fn unseen_position(
+    builder: &PlanBuilder<'_>,
+    record: &Durability,
+    address: Address,
+) -> Option<ReplicationPosition> {
     let info = answer(builder, address).filter(|info| has_replicated(info) && info.keys > 0)?;
     let primary = answer(builder, builder.group.primary).and_then(|primary| primary.position());
     info.position().filter(|at| {

@@ -12,7 +12,7 @@ use crate::planner::data::freshness::{self, SHORT_GAP_MS};
 use crate::planner::data::{ObservedReplica, age, missing_keys, waiting};
 use crate::planner::durability::{fencing, restored, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::record_members::{in_sync, kept_its_data};
+use crate::planner::record_members::{in_sync, kept_its_data, record_resync};
 use crate::planner::safety::identity::{of_group_lineage, related, same_replid};
 use crate::planner::stages::no_failover;
 use crate::planner::{Ineligible, PlannerInput, PlannerState, Unconfirmed, host_names, maintenance};
@@ -180,7 +180,10 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
         }
         return false;
     };
-    no_failover::open(builder, FailoverKind::Emptied, candidate, run_id);
+    match record_resync(builder, candidate) {
+        Some(command) => builder.propose(command),
+        None => no_failover::open(builder, FailoverKind::Emptied, candidate, run_id),
+    }
     true
 }
 
@@ -248,11 +251,14 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
     let info = builder.info(address);
     let may_have_more = info.is_none() || had_more(builder, address, member);
     if !builder.is_connected(address) {
-        // A member that left earlier may still have confirmed writes, which an emptied primary lacks.
+        // A member that left earlier may still have confirmed writes, which an emptied primary lacks. Even without persistence, it
+        // keeps the file of its last full resync.
         let is_emptied = |suspect: &SuspectPrimary| suspect.began_with.is_empty();
+        let may_have_confirmed =
+            builder.group.manages_minimum() && builder.state.suspect_primary.as_ref().is_some_and(is_emptied);
         let was_lost = builder.state.was_lost_with_primary(builder.input, address, since)
-            || builder.group.manages_minimum() && builder.state.suspect_primary.as_ref().is_some_and(is_emptied);
-        return may_have_more && was_lost && !waiting::is_gone_with_its_data(builder, address);
+            && !waiting::is_gone_with_its_data(builder, address);
+        return may_have_more && (was_lost || may_have_confirmed);
     }
     info.is_none_or(|(info, at)| {
         // A replica that has just reconnected is Up only after its next reply, so keep waiting for it.
@@ -274,7 +280,10 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, rival: ObservedReplica<'_>) -> Re
         .zip(builder.state.suspect_primary.as_ref());
     match primary {
         _ if !rival.member.synced => Err(Ineligible::NeverInSync),
-        _ if freshness::loaded_stale_sync_file(builder, rival) => Err(Ineligible::StaleSyncFile),
+        // A cache is better off empty, but with `confirming-replicas` that file may be the last copy of confirmed writes.
+        _ if !builder.group.manages_minimum() && freshness::loaded_stale_sync_file(builder, rival) => {
+            Err(Ineligible::StaleSyncFile)
+        }
         Some(((primary, _), returned)) if has_more(builder, rival, &primary, returned) => Ok(()),
         _ => Err(Ineligible::NotAhead),
     }
@@ -316,9 +325,10 @@ fn has_more(
         if record.process.as_ref() == Some(&primary.run_id) || restored::has_succeeded(builder, primary, replica) {
             return false;
         }
-        // If the replica that is furthest ahead is empty, this rival's keys were deleted later.
+        // If the replica that is furthest ahead is empty, this rival's keys were deleted later, unless they are from a later process.
         if let Err(Unconfirmed::Behind(ahead)) = witnesses::check(builder, DurabilityCheck::Surviving, rival.address)
             && builder.info(ahead).is_some_and(|(info, _)| info.keys == 0)
+            && witnesses::unseen_position(builder, record, rival.address).is_none()
         {
             return false;
         }
