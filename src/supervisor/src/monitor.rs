@@ -175,6 +175,10 @@ impl Monitor<'_, '_> {
 
     /// Points a replica that the nodes do not know at the primary, through which they then find it.
     async fn introduce(&mut self, group: &Group, info: &InstanceInfo) -> anyhow::Result<()> {
+        ensure!(
+            !info.is_detached(),
+            "this instance was removed from its group: stop it, or add it again with `cfgserver replica add`"
+        );
         let is_chained = group
             .replicas
             .iter()

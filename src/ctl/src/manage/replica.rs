@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cfgserver_api::status::GroupStatus;
 use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
@@ -117,7 +118,10 @@ async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> any
             format!("{} from {}", options.instance, options.name),
         ),
     };
-    let is_done = change.is_dry_run() || !options.no_wait && follow(change, &options.name).await?;
+    let is_done = change.is_dry_run()
+        || !options.no_wait
+            && follow(change, &options.name).await?
+            && (joins || wait_until_given_up(change, &options.name).await?);
     if is_done && !change.is_dry_run() {
         let primary = group::existing(change.nodes, &options.name).await?;
         if group::has_member(change.nodes, (&options.name, &primary), &options.instance).await? != joins {
@@ -171,6 +175,36 @@ async fn follow(change: Change<'_>, name: &str) -> anyhow::Result<bool> {
         let is_blocked =
             |row: &MembersRow| row.phase == MembersPhase::Held || !row.waits.is_empty() && row.waits_ms >= BLOCKED_MS;
         if status.planned_work != PlannedWorkMode::On || status.groups.iter().any(is_blocked) {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// With `confirming-replicas`, waits until no failover would wait for a removed instance: the others must first have all that it has
+/// confirmed. Returns whether that happened in time.
+async fn wait_until_given_up(change: Change<'_>, name: &str) -> anyhow::Result<bool> {
+    let clock = Clock::start();
+    let since = clock.now();
+    loop {
+        // A user who may not read the status can still remove an instance.
+        let Ok(group) = change
+            .nodes
+            .query_document::<GroupStatus>(&["CFG", "STATUS", name])
+            .await?
+        else {
+            return Ok(true);
+        };
+        let has_replicas = group.instances.iter().any(|row| !row.is_primary);
+        let mut awaited = group.confirmed_writes.iter().flat_map(|confirmed| &confirmed.awaited);
+        let removed = awaited.find(|address| group.instances.iter().all(|row| row.address != **address));
+        let Some(removed) = removed.filter(|_| has_replicas) else {
+            return Ok(true);
+        };
+        if clock.now().since(since) >= BLOCKED_MS {
+            change.tell(&format!(
+                "A failover would still wait for {removed}: stop that instance."
+            ));
             return Ok(false);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
