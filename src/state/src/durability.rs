@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cfgserver_model::{Address, Durability, Failover, Group, GroupMode, GroupName, settings};
 
 use crate::apply::ApplyContext;
-use crate::{Command, Rejection, State};
+use crate::{Command, Rejection, State, splits};
 
 /// Feature level from which nodes know `confirming-replicas`.
 pub(super) const DURABILITY_LEVEL: u32 = 9;
@@ -97,9 +97,13 @@ pub(super) fn restart(group: &mut Group, also: impl IntoIterator<Item = Address>
     group.durability = Some(Arc::new(record));
 }
 
-/// Tells the new half of a split which of its members may have a minimum, so that it clears them even without the setting.
-pub(super) fn pass_on(whole: &Group, half: &mut Group) {
-    if let Some(record) = &whole.durability {
+/// Divides the record in a split. The new half's members confirm no write of the other half, and it clears their minimum even without the
+/// setting.
+pub(super) fn split(kept: &mut Group, half: &mut Group) {
+    if let Some(record) = kept.durability.as_mut().map(Arc::make_mut) {
+        record
+            .confirmers
+            .retain(|address, _| !half.members.contains_key(address));
         let own = Arc::make_mut(half.durability.get_or_insert_default());
         own.configured.extend(&record.configured);
     }
@@ -143,7 +147,7 @@ pub(super) fn check_pending_splits(state: &State, command: &Command) -> Result<(
         };
         let mut half = Group::clone(whole);
         (half.config, half.own.redis) = (state.inherited(whole), split.own.redis.clone());
-        for setting in &split.own.settings {
+        for setting in &splits::with_kept_settings(whole, &split.own).settings {
             _ = settings::apply(&mut half.config, setting);
         }
         check_group(state, name, &half)?;

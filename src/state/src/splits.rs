@@ -177,12 +177,18 @@ pub(super) fn cut_over(
         host: hosts.get(&twin.address).cloned(),
         quorum: split.quorum,
     };
-    let id = groups::create(change, &name, &monitored, &with_login(group, &split.own), parted)?;
+    let id = groups::create(
+        change,
+        &name,
+        &monitored,
+        &with_kept_settings(group, &split.own),
+        parted,
+    )?;
     let mut new = change.state.group(id).ok_or(Rejection::Moved)?.as_ref().clone();
     failover::record(&mut new, twin.address, proof, None);
     (new.hosts, new.epoch, new.config_epoch) = (hosts, group.epoch, group.epoch);
     new.histories.clone_from(&group.histories);
-    durability::pass_on(group, &mut new);
+    durability::split(group, &mut new);
     let steps = new
         .replicas()
         .map(|(address, _)| (*address, ReconfStep::Waiting))
@@ -226,19 +232,20 @@ pub(super) fn cut_over(
     Ok(())
 }
 
-/// Returns `own` plus the source group's credentials and connection settings, unless the fleet file
+/// Returns `own` plus the source group's credentials, connection settings and protection of confirmed writes, unless the fleet file
 /// sets others for the new group.
-fn with_login(group: &Group, own: &SettingOverrides) -> SettingOverrides {
-    const LOGIN: [&str; 6] = [
+pub(super) fn with_kept_settings(group: &Group, own: &SettingOverrides) -> SettingOverrides {
+    const KEPT: [&str; 7] = [
         "auth-user",
         "auth-pass",
         "other-auth-pass",
         "rename-command",
         "tls",
         "tls-name",
+        "confirming-replicas",
     ];
     let mut all = own.clone();
-    for row in settings::TABLE.iter().copied().filter(|row| LOGIN.contains(&row.name)) {
+    for row in settings::TABLE.iter().copied().filter(|row| KEPT.contains(&row.name)) {
         let is_set = own
             .settings
             .iter()

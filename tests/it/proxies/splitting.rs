@@ -391,7 +391,13 @@ fn with_confirming_replicas_both_candidates_refuse_writes_until_the_split_is_com
 
 #[test]
 fn a_new_half_without_confirming_replicas_keeps_no_minimum() {
-    split_with_confirming_replicas(|file| file + "[groups.sigma-s1]\nconfirming-replicas = 1\n", ["1", "0"]);
+    let add_setting = |file: String| {
+        let half = file
+            .contains("b-s1")
+            .then_some("[groups.sigma-b-s1]\nconfirming-replicas = 0\n");
+        file + "[groups.sigma-s1]\nconfirming-replicas = 1\n" + half.unwrap_or_default()
+    };
+    split_with_confirming_replicas(add_setting, ["1", "0"]);
 }
 
 fn split_while_the_leader_dies_at(point: FailPoint) {

@@ -335,7 +335,7 @@ fn the_former_primary_can_be_given_a_half_back() {
 }
 
 #[test]
-fn both_halves_remember_which_instances_have_a_minimum_even_without_confirming_replicas() {
+fn both_halves_keep_confirming_replicas_and_know_which_instances_have_a_minimum() {
     let set = |replicas| Command::Set {
         name: name("g"),
         settings: vec![Setting::ConfirmingReplicas(replicas)],
@@ -344,6 +344,9 @@ fn both_halves_remember_which_instances_have_a_minimum_even_without_confirming_r
     world.done(set(1));
     world.done(open(&world));
     world.done(complete(&world));
+    assert_eq!(world.group("n").config.confirming_replicas, 1);
+    let confirmers = world.group("g").active_durability().unwrap().confirmers.clone();
+    assert_eq!(Vec::from_iter(confirmers.into_keys()), [at(1), at(3)]);
     world.done(set(0));
     let configured = |group| world.group(group).durability.clone().unwrap().configured.clone();
     assert_eq!(configured("g"), BTreeSet::from([at(1), at(2)]));
