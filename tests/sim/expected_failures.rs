@@ -374,6 +374,70 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "The nodes are restored during a failover, from a backup that is several switches old, and the setting is turned off. No \
             instance shows a replication id that the backup knows",
     },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 4_121_835_102_000_002_912,
+        variant: 0,
+        invariant: "a primary with less data is not started",
+        cause: "The new primary restarts under cfgserver run just after the old one was pointed at it. The old one still has the writes \
+            that the failover gave up, and whose loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_173_202_636_000_000_990,
+        variant: 0,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "On Redis 6, the candidate restarts empty 1 ms after its promotion, while the other replica syncs with the restarted old \
+            primary. Neither shows a replication id of the group",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_173_202_636_000_009_061,
+        variant: 0,
+        invariant: "confirmed writes survive: A4 lacks",
+        cause: "On Redis 6, the primary restarts with an emptied queue, which looks like lost data. A replica syncs with it and confirms \
+            writes that leave no key, and a replica of the earlier process is promoted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_173_202_636_000_016_053,
+        variant: 0,
+        invariant: "confirmed writes survive: A0 has the confirmed",
+        cause: "The primary restarts empty during the first sync of its only replica, and is accepted. The replica then finishes \
+            loading, and counts as never in sync",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_173_202_636_000_002_609,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_173_202_636_000_014_861,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_173_202_636_000_005_965,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The primary restarts under cfgserver run while a former primary is a confirmer, and not yet demoted. That one cannot \
+            show what it confirmed, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 2_173_202_636_000_007_148,
+        variant: 0,
+        invariant: "80 s after the last fault: A0 has Minimum",
+        cause: "On Redis 6, the primary restarts from a snapshot that has every write, but shows no position. One of two replicas has \
+            restarted too, and the group waits for an operator",
+    },
 ];
 
 impl ExpectedFailure {

@@ -308,6 +308,110 @@ fn without_persistence_the_file_of_the_last_full_resync_replaces_an_emptied_prim
     assert_eq!(group.at(replica).call(&["SCARD", "numbers"]), Value::Integer(10));
 }
 
+/// Kills the primary and a replica after a confirmed `SADD key 10`. Both restart once the second replica is disconnected; after a power cut,
+/// the primary's append-only file lacks that write.
+fn restart_two_of_three(lab: &Lab, key: &str, end: End) -> (Group, Node) {
+    let mut group = Group::start_with(lab, GROUP, 2, &["appendonly yes"]);
+    let [primary, restarted, running] = [0, 1, 2].map(|at| group.members[at].port);
+    let node = protect(lab, &group);
+    let mut client = group.at(primary).client().unwrap();
+    write_confirmed(&mut client, 0..10);
+    let file = group
+        .at(primary)
+        .folder()
+        .join("appendonlydir/appendonly.aof.1.incr.aof");
+    let synced = fs::read(&file).unwrap();
+    assert_eq!(client.call(&["SADD", key, "10"]), Value::Integer(1));
+    assert_eq!(client.call(&["WAIT", "2", "15000"]), Value::Integer(2));
+    [restarted, primary].into_iter().for_each(|port| group.at(port).kill());
+    if end == End::PowerCut {
+        fs::write(&file, synced).unwrap();
+    }
+    group.at(restarted).restart();
+    wait_until("the replicas are disconnected", FAILOVER, || {
+        [restarted, running]
+            .iter()
+            .all(|port| group.at(*port).info("master_port") == "0")
+    });
+    group.at(primary).restart();
+    (group, node)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum End {
+    Crash,
+    PowerCut,
+}
+
+#[test]
+fn a_primary_whose_append_only_file_lacks_keys_does_not_erase_them_from_a_replica() {
+    let Some(lab) = Lab::open() else { return };
+    let (group, node) = restart_two_of_three(&lab, "last", End::PowerCut);
+    let running = &group.members[2];
+    let to = address(running.port);
+    wait_until("status names the way out", FAILOVER, || {
+        status(&node, &[GROUP])["confirmed-writes"]["degraded"]
+            .to_string()
+            .contains(&format!("--allow-old-data --to {to}"))
+    });
+    holds_for("the replica stays disconnected", BEYOND_LEASE, || {
+        running.info("master_port") == "0"
+    });
+    let (code, said) = run(&node, &["failover", GROUP, "--allow-old-data", "--to", &to, "--yes"]);
+    assert_eq!(code, 0, "{said}");
+    wait_writable(running);
+    assert_eq!(running.call(&["SCARD", "last"]), Value::Integer(1));
+}
+
+#[test]
+fn a_primary_whose_append_only_file_is_whole_needs_no_operator() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut group, node) = restart_two_of_three(&lab, "last", End::Crash);
+    group.wait_all_follow(group.members[0].port);
+    wait_protected(&node);
+    assert_eq!(group.members[2].call(&["SCARD", "last"]), Value::Integer(1));
+}
+
+/// No confirmed write should be lost. But an append-only file shows no position, so with equally many keys it looks whole; and the running
+/// replica may lack what the restarted one has confirmed. `appendfsync always` prevents this.
+#[test]
+fn expected_failure_a_power_cut_of_the_primary_and_a_replica_loses_the_last_change_of_a_key() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut group, _node) = restart_two_of_three(&lab, "numbers", End::PowerCut);
+    group.wait_all_follow(group.members[0].port);
+    let has_last = group.members[2].call(&["SISMEMBER", "numbers", "10"]);
+    assert_eq!(has_last, Value::Integer(0), "this no longer fails");
+}
+
+#[test]
+fn a_failover_right_after_a_removal_does_not_wait_for_the_removed_replica() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start(&lab, GROUP, 2);
+    let [primary, staying, removed] = [0, 1, 2].map(|at| group.members[at].port);
+    let node = protect(&lab, &group);
+    assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
+    let (code, said) = run(&node, &["replica", "remove", GROUP, &address(removed)]);
+    assert_eq!(code, 0, "{said}");
+    group.at(primary).kill();
+    assert_eq!(wait_successor(&node, primary), staying);
+}
+
+#[test]
+fn a_removed_instance_under_run_stays_detached_and_confirms_no_write() {
+    let Some(pods) = Pods::running(3) else { return };
+    assert!(pods.node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
+    let reply = pods
+        .node
+        .call(&["CFG", "REPLICA", "REMOVE", GROUP, &pods.address(1).to_string()]);
+    assert!(reply.is_ok(), "{reply}");
+    pods.wait_for_reason(1, "was removed from its group");
+    let mut client = pods.direct(0);
+    holds_for("only the other replica confirms", Duration::from_secs(2), || {
+        client.call(&["SET", "later", "1"]).is_ok()
+            && matches!(client.call(&["WAIT", "2", "100"]), Value::Integer(0 | 1))
+    });
+}
+
 /// No confirmed write should be lost. But a primary that restarts outside `cfgserver run` gets replicas before any node can look at it,
 /// and stock Redis has no way to start fenced. The frozen node stretches that moment.
 #[test]

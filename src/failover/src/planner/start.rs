@@ -232,7 +232,11 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
     {
         // A link that was cut silently stays up for a minute, and the primary's files may have what a restarted replica had confirmed.
         // After a restore, the record does not show who has confirmed what.
-        let is_doubtful = |why: &Unconfirmed| matches!(why, Unconfirmed::Restarted(_)) || builder.group.unproven;
+        let is_doubtful = |why: &Unconfirmed| {
+            matches!(why, Unconfirmed::Restarted(_))
+                || builder.group.unproven
+                || ends_before_last_promotion(builder, to)
+        };
         return Some(match witnesses::check(builder, DurabilityCheck::All, to) {
             Err(why) if is_doubtful(&why) && !has_writes_after(builder, to, saved_at) => {
                 wait_for_promotion(builder, to, "may have newer data than this primary", why)
@@ -254,6 +258,17 @@ fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> 
         "has newer data than this primary",
         why,
     ))
+}
+
+/// Whether a replica lacks writes that the primary had when it was promoted. Repointing has reset its link's downtime, so it looks recent.
+fn ends_before_last_promotion(builder: &PlanBuilder<'_>, replica: Address) -> bool {
+    let has = builder.info(replica).and_then(|(info, _)| info.position());
+    let fork = builder
+        .group
+        .last_promotion()
+        .and_then(|last| Some(last.fork.as_ref()?.position()));
+    has.zip(fork)
+        .is_some_and(|(has, fork)| has.replid == fork.replid && has.offset < fork.offset)
 }
 
 fn wait_for_promotion(builder: &PlanBuilder<'_>, replica: Address, data: &str, why: impl Display) -> StartStep {

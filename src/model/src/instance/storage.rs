@@ -98,7 +98,12 @@ impl InstanceInfo {
 
     /// Whether any key has no expiry.
     pub fn has_lasting_keys(&self) -> bool {
-        self.keys > self.volatile_keys
+        self.lasting_keys() > 0
+    }
+
+    /// Returns the number of keys without an expiry.
+    pub fn lasting_keys(&self) -> u64 {
+        self.keys.saturating_sub(self.volatile_keys)
     }
 }
 

@@ -320,6 +320,11 @@ pub(crate) fn unseen_position(
     })
 }
 
+/// Whether an instance has writes of the recorded primary, including all that it has confirmed.
+pub(crate) fn has_confirmed_writes(builder: &PlanBuilder<'_>, record: &Durability, address: Address) -> bool {
+    witness(builder, record, address).is_some_and(|its| its.vouches && its.progress > Some(Progress::Present(0)))
+}
+
 /// Whether a replica may still have writes that it may have confirmed to a process of the primary other than this one.
 pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> bool {
     let record = builder
@@ -327,11 +332,8 @@ pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> boo
         .active_durability()
         .filter(|record| record.process.as_ref() != Some(&primary.run_id));
     record.is_some_and(|record| {
-        let mut witnesses = record
-            .confirmers
-            .keys()
-            .filter_map(|address| witness(builder, record, *address));
-        witnesses.any(|witness| witness.vouches && witness.progress > Some(Progress::Present(0)))
+        let mut confirmers = record.confirmers.keys();
+        confirmers.any(|address| has_confirmed_writes(builder, record, *address))
             || check(builder, DurabilityCheck::Surviving, builder.group.primary).is_err()
     })
 }

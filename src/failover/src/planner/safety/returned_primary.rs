@@ -3,7 +3,7 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, DurabilityCheck, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member,
+    Address, AofState, DurabilityCheck, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member,
     ReplicationPosition, Role, RunId, Sighting, StaleReason, UnmanagedReason,
 };
 
@@ -252,13 +252,13 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
     let may_have_more = info.is_none() || had_more(builder, address, member);
     if !builder.is_connected(address) {
         // A member that left earlier may still have confirmed writes, which an emptied primary lacks. Even without persistence, it
-        // keeps the file of its last full resync.
+        // keeps the file of its last full resync, and a queue that was empty in its last INFO may have filled since.
         let is_emptied = |suspect: &SuspectPrimary| suspect.began_with.is_empty();
         let may_have_confirmed =
             builder.group.manages_minimum() && builder.state.suspect_primary.as_ref().is_some_and(is_emptied);
         let was_lost = builder.state.was_lost_with_primary(builder.input, address, since)
             && !waiting::is_gone_with_its_data(builder, address);
-        return may_have_more && (was_lost || may_have_confirmed);
+        return may_have_more && was_lost || may_have_confirmed;
     }
     info.is_none_or(|(info, at)| {
         // A replica that has just reconnected is Up only after its next reply, so keep waiting for it.
@@ -302,6 +302,21 @@ fn has_unseen_id(builder: &PlanBuilder<'_>, ObservedReplica { address, member, i
     is_linked_since && !of_group_lineage(group, member, info) && !group.shares_history_with(info)
 }
 
+/// Whether files that show no position may lack a replica's writes. A snapshot can be of any age. An append-only file survives the crash
+/// of a process whole, so it is doubted only if keys are missing.
+fn may_be_outdated(primary: &InstanceInfo, replica: &InstanceInfo) -> bool {
+    primary.aof != AofState::InUse || replica.lasting_keys() > primary.lasting_keys()
+}
+
+/// Whether a replica has synced with the suspect primary, which may have had writes confirmed since.
+fn was_copied(builder: &PlanBuilder<'_>) -> bool {
+    let mut seen = builder
+        .group
+        .replicas()
+        .filter_map(|(address, _)| builder.info(*address));
+    seen.any(|(info, _)| is_fully_synced_replica(builder, &info))
+}
+
 fn has_more(
     builder: &PlanBuilder<'_>,
     rival: ObservedReplica<'_>,
@@ -335,6 +350,16 @@ fn has_more(
         // If the primary's files show no position, prefer a replica that is proven to have every confirmed write.
         let is_proven = || witnesses::check(builder, DurabilityCheck::All, rival.address).is_ok();
         if !matches!(returned.began_with, InitialData::Until(1..)) && is_proven() {
+            return true;
+        }
+        // Without that proof the replica is not promoted, but it must not be overwritten from files that are probably older.
+        if returned.began_with == InitialData::Unknown
+            && record.required > 0
+            && may_be_outdated(primary, replica)
+            && !was_copied(builder)
+            && witnesses::has_confirmed_writes(builder, record, rival.address)
+            && !freshness::lags_too_far(builder, rival)
+        {
             return true;
         }
     }
