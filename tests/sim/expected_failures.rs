@@ -438,6 +438,133 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "On Redis 6, the primary restarts from a snapshot that has every write, but shows no position. One of two replicas has \
             restarted too, and the group waits for an operator",
     },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_002_813,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A1 is no primary",
+        cause: "The primary restarts under cfgserver run before a former primary vouches as a confirmer, and the group waits for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_003_970,
+        variant: 0,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "The primary of a pair loses its data repeatedly, and the replica restarts from files that show no position. It does not \
+            replace the emptied primary. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_004_396,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_004_851,
+        variant: 0,
+        invariant: "one primary takes writes",
+        cause: "With a setting of 2, Redis counts both connections of a replica that reconnects to the isolated primary within the lease",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_005_157,
+        variant: 0,
+        invariant: "65 s after the last fault: A2 has Minimum",
+        cause: "The primary restarts with a whole append-only file, whose last writes have shortened a queue. It seems to lack keys, no \
+            replica is proven to have every confirmed write, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_007_657,
+        variant: 0,
+        invariant: "80 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_010_128,
+        variant: 0,
+        invariant: "80 s after the last fault: A0 has Minimum",
+        cause: "The primary restarts with a whole append-only file, whose last writes have shortened a queue. It seems to lack keys, no \
+            replica is proven to have every confirmed write, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_012_336,
+        variant: 0,
+        invariant: "60 s after the last fault: A0 has Minimum",
+        cause: "The primary restarts with a whole append-only file, whose last writes have shortened a queue. It seems to lack keys, no \
+            replica is proven to have every confirmed write, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_012_505,
+        variant: 0,
+        invariant: "60 s after the last fault: A2 has Minimum",
+        cause: "On Redis 6, the primary restarts from an old snapshot, and no replica is proven to have every confirmed write. No write \
+            is lost, and status names the command",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_012_683,
+        variant: 0,
+        invariant: "60 s after the last fault: A0 has Minimum",
+        cause: "With a setting of 2, the primary restarts empty, one replica copies it, and another restarts from files that show no \
+            position. The group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_014_352,
+        variant: 0,
+        invariant: "65 s after the last fault: A1 has Minimum",
+        cause: "The primary restarts from files that show no position, and the only replica with its writes has priority 0. The group \
+            waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_014_983,
+        variant: 0,
+        invariant: "60 s after the last fault: A0 has Minimum",
+        cause: "On Redis 6, the primary restarts from an old snapshot, and no replica is proven to have every confirmed write. No write \
+            is lost, and status names the command",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_015_435,
+        variant: 0,
+        invariant: "confirmed writes survive: A1 lacks",
+        cause: "The primary restarts twice from an old snapshot. The instance with the most writes is a master two replication ids \
+            further on, which hides them, and another one is promoted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_016_633,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A1 is no primary",
+        cause: "The primary restarts under cfgserver run before a former primary vouches as a confirmer, and the group waits for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_016_759,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A1 is no primary",
+        cause: "The primary restarts after it has stepped down in a switchover, from files that show no position. No write is lost, and \
+            the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 3_388_605_128_000_017_514,
+        variant: 0,
+        invariant: "60 s after the last fault: A1 has Minimum",
+        cause: "Both instances of a pair restart just after a promotion, the primary twice. Neither shows a replication id that is on \
+            record, and the group waits for an operator",
+    },
 ];
 
 impl ExpectedFailure {
