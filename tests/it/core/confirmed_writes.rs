@@ -324,8 +324,12 @@ fn restart_two_of_three(lab: &Lab, key: &str, end: End) -> (Group, Node) {
     assert_eq!(client.call(&["SADD", key, "10"]), Value::Integer(1));
     assert_eq!(client.call(&["WAIT", "2", "15000"]), Value::Integer(2));
     [restarted, primary].into_iter().for_each(|port| group.at(port).kill());
-    if end == End::PowerCut {
+    if end != End::Crash {
         fs::write(&file, synced).unwrap();
+    }
+    if end == End::PowerCutOfAll {
+        group.at(running).kill();
+        group.at(running).restart();
     }
     group.at(restarted).restart();
     wait_until("the replicas are disconnected", FAILOVER, || {
@@ -341,6 +345,8 @@ fn restart_two_of_three(lab: &Lab, key: &str, end: End) -> (Group, Node) {
 enum End {
     Crash,
     PowerCut,
+    /// The second replica restarts too, with all its data.
+    PowerCutOfAll,
 }
 
 #[test]
@@ -380,6 +386,17 @@ fn expected_failure_a_power_cut_of_the_primary_and_a_replica_loses_the_last_chan
     let (mut group, _node) = restart_two_of_three(&lab, "numbers", End::PowerCut);
     group.wait_all_follow(group.members[0].port);
     let has_last = group.members[2].call(&["SISMEMBER", "numbers", "10"]);
+    assert_eq!(has_last, Value::Integer(0), "this no longer fails");
+}
+
+/// No confirmed write should be lost while a replica's files have it. But only a replica that kept running holds back a primary whose
+/// files show no position: an append-only file, or a snapshot before Redis 7.0.
+#[test]
+fn expected_failure_after_a_power_cut_of_all_instances_the_primary_overwrites_newer_files() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut group, _node) = restart_two_of_three(&lab, "last", End::PowerCutOfAll);
+    group.wait_all_follow(group.members[0].port);
+    let has_last = group.members[2].call(&["EXISTS", "last"]);
     assert_eq!(has_last, Value::Integer(0), "this no longer fails");
 }
 
