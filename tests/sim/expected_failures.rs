@@ -535,14 +535,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 3_388_605_128_000_015_435,
-        variant: 0,
-        invariant: "confirmed writes survive: A1 lacks",
-        cause: "The primary restarts twice from an old snapshot. The instance with the most writes is a master two replication ids \
-            further on, which hides them, and another one is promoted",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_016_633,
         variant: 0,
         invariant: "60 s after the last fault: shard-1: A1 is no primary",

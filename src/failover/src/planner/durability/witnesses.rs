@@ -257,7 +257,9 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
                 .as_ref()
                 .is_some_and(|own| own.replid == its.replid && own.offset >= its.offset)
         };
+        let present = answer(builder, address).and_then(|info| info.position());
         unseen_position(builder, record, address).is_some_and(|its| !is_covered(&its))
+            && !present.is_some_and(|its| is_covered(&its))
     };
     let (mut absent, mut restarted, mut ahead, mut undated) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for address in possible_confirmers(builder, record) {
@@ -313,9 +315,16 @@ pub(crate) fn unseen_position(
     record: &Durability,
     address: Address,
 ) -> Option<ReplicationPosition> {
-    let info = answer(builder, address).filter(|info| has_replicated(info) && info.keys > 0)?;
+    let info = answer(builder, address).filter(|info| info.keys > 0)?;
+    let is_confirmer = record.confirmers.get(&address).and_then(Option::as_ref) == Some(&info.run_id);
+    // A confirmer that an aborted failover has promoted has that data up to its fork.
+    let position = if has_replicated(&info) {
+        info.position()
+    } else {
+        info.fork_position().filter(|_| is_confirmer)
+    };
     let primary = answer(builder, builder.group.primary).and_then(|primary| primary.position());
-    info.position().filter(|at| {
+    position.filter(|at| {
         !is_recorded_stream(builder, record, &at.replid) && primary.is_none_or(|primary| primary.replid != at.replid)
     })
 }
