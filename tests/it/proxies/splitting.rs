@@ -390,6 +390,40 @@ fn with_confirming_replicas_both_candidates_refuse_writes_until_the_split_is_com
 }
 
 #[test]
+fn a_split_is_pending_work_of_its_own_groups_only() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Cluster::start(&lab, 1).nodes.remove(0);
+    // The new half cannot finish its copy.
+    let pair = || [(); 2].map(|()| Redis::start(&lab, &[]));
+    let servers = ["s1", "b-s1"].map(|name| (name.to_owned(), pair()));
+    for redis in &servers[1].1 {
+        assert!(redis.call(&["CONFIG", "SET", "masterauth", "wrong"]).is_ok());
+    }
+    node.apply_fleet(&file(&servers[..1]));
+    assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
+    let pending = |group| node.call(&["CFG", "CHANGES", group]).to_string();
+    wait_until("the first group is complete", LIMIT, || {
+        pending("sigma-s1").contains("nothing is left to do")
+    });
+    apply(&node, &lab, &file(&servers), &[]);
+    let other = Redis::start(&lab, &[]);
+    let reply = node.call(&[
+        "SENTINEL",
+        "MONITOR",
+        "other",
+        "127.0.0.1",
+        &other.port.to_string(),
+        "1",
+    ]);
+    assert!(reply.is_ok(), "{reply}");
+
+    let unrelated = pending("other");
+    let own = node.call(&["CFG", "CHANGES", "JSON", "sigma-s1"]).to_string();
+    assert!(unrelated.contains("nothing is left to do"), "{unrelated}");
+    assert!(own.contains("sigma-b-s1"), "{own}");
+}
+
+#[test]
 fn a_new_half_without_confirming_replicas_keeps_no_minimum() {
     let add_setting = |file: String| {
         let half = file

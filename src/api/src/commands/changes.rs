@@ -191,12 +191,12 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
         status
             .drains
             .retain(|row| hosts.as_ref().is_none_or(|hosts| hosts.contains(&row.host)));
-        status
-            .groups
-            .retain(|row| name.as_ref().is_none_or(|name| row.group == *name));
-        status
-            .redis_clusters
-            .retain(|row| name.as_ref().is_none_or(|name| row.name == *name));
+        let is_meant = |subject: &str| name.as_ref().is_none_or(|name| subject == name);
+        status.groups.retain(|row| is_meant(&row.group));
+        status.redis_clusters.retain(|row| is_meant(&row.name));
+        for splits in [&mut status.splits, &mut status.unsure] {
+            splits.retain(|row| is_meant(&row.from) || is_meant(&row.group));
+        }
         show(&status, wall)
     };
     // Only the leader knows whether all nodes of a Redis Cluster have forgotten a replaced node.
