@@ -134,8 +134,9 @@ impl FailoverOptions {
         let Some(primary) = group.instances.iter().find(|row| row.is_primary) else {
             return Some("the node cannot see the group's primary".to_owned());
         };
-        if primary.state == InstanceState::Up && group.condition.health != GroupHealth::NoPrimary {
-            return None;
+        if primary.state == InstanceState::Up {
+            let has_none = group.condition.health == GroupHealth::NoPrimary;
+            return has_none.then(|| format!("clients have no primary ({})", group.condition.reason));
         }
         let since = primary.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
         Some(format!("{} is down{}", primary.address, since.unwrap_or_default()))
@@ -272,5 +273,37 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
             ));
             return Ok(EXIT_FAILED);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_primary_that_does_not_answer_is_called_down() {
+        let options = FailoverOptions {
+            group: "orders".to_owned(),
+            to: None,
+            allow_old_data: false,
+            check: true,
+            yes: false,
+        };
+        let blocker = |state, health| {
+            let mut group = GroupStatus::default();
+            (group.condition.health, group.condition.reason) = (health, "restored".to_owned());
+            group.instances.push(InstanceRow {
+                address: "10.0.0.1:6379".to_owned(),
+                is_primary: true,
+                state,
+                ..InstanceRow::default()
+            });
+            options.switchover_blocker(&group)
+        };
+        assert_eq!(blocker(InstanceState::Up, GroupHealth::Ok), None);
+        let unproven = blocker(InstanceState::Up, GroupHealth::NoPrimary);
+        assert_eq!(unproven.as_deref(), Some("clients have no primary (restored)"));
+        let dead = blocker(InstanceState::Down, GroupHealth::NoPrimary);
+        assert_eq!(dead.as_deref(), Some("10.0.0.1:6379 is down"));
     }
 }
