@@ -201,6 +201,8 @@ impl Judge {
         let mut violations = Vec::new();
         for (place, group) in fleet.groups.iter().enumerate() {
             let Some(book) = &clients.books[place] else { continue };
+            // Protected writes of any age are checked, so that a loss is judged in the round that caused it.
+            let from = if fleet.protects_writes(place) { 0 } else { from };
             let writes = book.read().since(from).to_vec();
             let Some(missing) = missing(fleet, group, &writes) else {
                 violations.push(format!("{}: its primary cannot be read", group.name));
