@@ -110,10 +110,8 @@ fn connect(nodes: &[u16], group: &str) -> Option<Client> {
 
 /// Splits the server of a pool, or several (`CFGSERVER_SPLIT_SERVERS`); `prepare` may arm the leader before. `CFGSERVER_SPLIT_MIB=1024`
 /// for servers as large as in real fleets; the figures are printed.
-fn split(prepare: impl FnOnce(&mut Cluster)) {
-    let Some(world) = Lab::with_stop_points() else {
-        return;
-    };
+fn split(lab: Option<Lab>, prepare: impl FnOnce(&mut Cluster)) {
+    let Some(world) = lab else { return };
     let mut cluster = Cluster::start(&world, 3);
     let count = number_from_environment("CFGSERVER_SPLIT_SERVERS", 1);
     let mib = number_from_environment("CFGSERVER_SPLIT_MIB", 0);
@@ -232,7 +230,7 @@ fn apply(node: &Node, world: &Lab, text: &str, more: &[&str]) {
 
 #[test]
 fn a_server_gets_a_group_of_its_own_and_takes_its_keys_along() {
-    split(|_| {});
+    split(Lab::open(), |_| {});
 }
 
 /// No new name of a `ketama` pool takes keys of one server only. So the proxy gets a second pool, by its agent.
@@ -435,7 +433,7 @@ fn a_new_half_without_confirming_replicas_keeps_no_minimum() {
 }
 
 fn split_while_the_leader_dies_at(point: FailPoint) {
-    split(|cluster| {
+    split(Lab::with_stop_points(), |cluster| {
         // Another node may lead by then.
         cluster.nodes.iter().for_each(|node| node.stop_at(point.name()));
         wait_until(&format!("the leader stops at {}", point.name()), LIMIT, || {
