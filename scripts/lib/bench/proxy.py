@@ -9,7 +9,7 @@ import subprocess
 import time
 
 from scene import KEEP_FOLDER, Cfgserver
-from servers.processes import Host, Redis, Workspace, wait_until
+from servers.processes import Host, Redis, Workspace, say, wait_until
 from servers.resp import Connection, try_call
 
 # Two hosts in one region, and one in another one. Each has an instance of every group.
@@ -96,7 +96,10 @@ class Proxied:
         wait_until("the proxy serves", 30, lambda: all(try_call(port, "EXISTS", "k") in (0, 1) for port in pools.values()))
 
     def read_through_drains(self, rounds):
-        """Drains the hosts in turn under a reader of a read pool. Returns the number of reads, and of errors."""
+        """Drains the hosts in turn under a reader of a read pool. Returns the number of reads, and of errors.
+
+        A read that is in flight when the proxy leaves a replica fails. On a host short of CPU, a drain itself has failed, for an
+        unknown reason; the error then quotes the command's output."""
         port = self.workspace.port()
         self.start_proxy("reader", {"reads": port}, '[pools]\nreads = { pool = "pool0", reads = true }\n')
         wait_until("the agent has reported its reads", 30, lambda: '"reads":[' in try_call(self.nodes[0], "CFG", "STATUS"))
@@ -106,10 +109,14 @@ class Proxied:
             self.wait_whole()
             running = self.cli("drain", host, "--for", "1h", "--full-copies", "--reason", "measured", "--yes")
             while running.poll() is None:
-                reads, errors = reads + 1, errors + (reader.call("EXISTS", keys[reads % len(keys)]) not in (0, 1))
+                reads += 1
+                if (reply := reader.call("EXISTS", keys[reads % len(keys)])) not in (0, 1):
+                    errors += 1
+                    say(f"    read {reads} failed in a drain of {host}: {reply}")
                 time.sleep(PAUSE_S)
             if running.returncode:
-                raise RuntimeError(f"{host} could not be drained")
+                with open(os.path.join(self.workspace.folder, "commands.log"), encoding="utf-8") as log:
+                    raise RuntimeError(f"{host} could not be drained:\n{''.join(log.readlines()[-10:])}")
             self.cli("undrain", host).wait()
         return reads, errors
 

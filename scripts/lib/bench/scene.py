@@ -69,7 +69,7 @@ class Fleet:
 
     def reset(self):
         for _, control in self.controls:
-            call(control, "FLEET", "STATS", "RESET")
+            call(control, "FLEET", "STATS", "RESET", timeout=30)
 
     @staticmethod
     def address(number, member=0):
