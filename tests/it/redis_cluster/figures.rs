@@ -44,6 +44,8 @@ fn moves() {
     });
 }
 
+/// An expected failure on two slow cores, which the servers and writers saturate: `CLUSTER FAILOVER` fails with "lease lost" or a timeout,
+/// and `drain` exits with 2.
 #[test]
 #[ignore = "a measurement"]
 fn drain_of_twenty() {
