@@ -44,8 +44,8 @@ fn moves() {
     });
 }
 
-/// An expected failure on two slow cores, which the servers and writers saturate: `CLUSTER FAILOVER` fails with "lease lost" or a timeout,
-/// and `drain` exits with 2.
+/// With `CFGSERVER_TEST_PAUSE_MS=2`, this is an expected failure on two slow cores, which the 60 writers and their servers then saturate:
+/// `CLUSTER FAILOVER` fails with "lease lost" or a timeout, and `drain` exits with 2 before the node's retries succeed.
 #[test]
 #[ignore = "a measurement"]
 fn drain_of_twenty() {
@@ -63,7 +63,9 @@ fn drain_of_twenty() {
         manage(&node, &all.iter().enumerate().map(section).collect::<String>());
         let drain = |option| run(&node, &["drain", &host(1).to_string(), "--for", "1h", option]);
         wait_until("the drain can begin", FAILOVER, || drain("--check").0 != 1);
-        let (writers, began) = (Vec::from_iter(all.iter().map(Writers::start)), now());
+        let pause = Duration::from_millis(number_from_environment("CFGSERVER_TEST_PAUSE_MS", 20) as u64);
+        let writers = Vec::from_iter(all.iter().map(|shards| Writers::paced(shards, pause)));
+        let began = now();
         assert_eq!(drain("--yes").0, 0);
         println!("drain of 20 Redis Clusters: {:.1?}", now() - began);
         assert!(all.iter().all(|shards| shards.primaries_on(1) == 0));

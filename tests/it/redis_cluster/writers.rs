@@ -32,6 +32,11 @@ struct Shared {
 impl Writers {
     /// One client for each shard, with one key.
     pub(super) fn start(shards: &Shards) -> Self {
+        Self::paced(shards, PAUSE)
+    }
+
+    /// Like [`Self::start`], with this pause after each write.
+    pub(super) fn paced(shards: &Shards, pause: Duration) -> Self {
         let keys = shards.slots.iter().map(|(first, last)| {
             let mut keys = (0..10_000).map(|number| format!("list:{number}"));
             vec![
@@ -39,7 +44,7 @@ impl Writers {
                     .unwrap(),
             ]
         });
-        Self::of(shards, keys.collect())
+        Self::spawn(shards, keys.collect(), pause)
     }
 
     /// Two clients that write to keys all over the slots, one after the other.
@@ -50,6 +55,10 @@ impl Writers {
 
     /// One client for each list of keys.
     pub(super) fn of(shards: &Shards, keys: Vec<Vec<String>>) -> Self {
+        Self::spawn(shards, keys, PAUSE)
+    }
+
+    fn spawn(shards: &Shards, keys: Vec<Vec<String>>, pause: Duration) -> Self {
         let shared = Arc::<Shared>::default();
         let deaths = |server: &Server| {
             (
@@ -68,7 +77,7 @@ impl Writers {
                 shared: shared.clone(),
             };
             keys.iter().for_each(|key| _ = writer.call(&["RPUSH", key, "0"]));
-            std::thread::spawn(move || writer.run(&keys))
+            std::thread::spawn(move || writer.run(&keys, pause))
         });
         let threads = threads.collect();
         Self { shared, threads }
@@ -112,7 +121,7 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(&mut self, keys: &[String]) -> usize {
+    fn run(&mut self, keys: &[String], pause: Duration) -> usize {
         let mut written = 0;
         while !self.shared.ends.load(Ordering::Relaxed) {
             let began = now();
@@ -121,7 +130,7 @@ impl Writer {
             self.last.insert(self.addresses[0], written);
             let took_us = u64::try_from((now() - began).as_micros()).unwrap();
             self.shared.longest_us.fetch_max(took_us, Ordering::Relaxed);
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(pause);
         }
         let lost = keys.iter().enumerate().map(|(place, key)| {
             let list = self.call(&["LRANGE", key, "0", "-1"]);
