@@ -49,7 +49,10 @@ def wait_following(scene):
 
 
 def compare(scene, acknowledged):
-    """Compares what is missing with the reports and the saved commands."""
+    """Compares what is missing with the reports and the saved commands.
+
+    "groups without a file" above 0 is an expected failure where hundreds of resyncing servers share the nodes' disk: the leader waits only
+    about 3 s for a file."""
     missing = scene.lost("nj", "from-bj", acknowledged)
     reports = json.loads(scene.cli("nj", "lost", "--json"))
     exact = sum(is_exact(scene, report, missing[report["group"]]) for report in reports)
