@@ -329,7 +329,15 @@ pub(super) fn last_result(
     }
 }
 
+/// Orders a minimum, but not right after any failed order. Only an instance's last order is remembered, so two that fail in turn
+/// would each cancel the other's backoff.
 fn require(builder: &mut PlanBuilder<'_>, instance: (Address, &RunId), replicas: u32) {
+    if let LastOrderStatus::Ended(last) = builder.last_order(instance.0, Instant(0), |_| true)
+        && !matches!(last.answer, Some(Ok(_) | Err(OrderFailure::Unsaved)))
+        && !is_due(builder, last.at.plus(RETRY_MS))
+    {
+        return;
+    }
     order_with_backoff(builder, instance, Order::Require { replicas });
 }
 
