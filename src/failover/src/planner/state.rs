@@ -21,6 +21,9 @@ use crate::planner::safety::returned_primary::SuspectPrimary;
 use crate::planner::stages::no_failover;
 use crate::planner::{Action, Order, PlannerInput, bridges, keepers, maintenance, repair};
 
+/// Backoff before an order is repeated.
+pub(super) const ORDER_RETRY_MS: DurationMs = 200;
+
 /// One leader's volatile planning state for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlannerState {
@@ -55,6 +58,8 @@ pub struct PlannerState {
     pub(super) links: BTreeMap<Address, OrderLinkState>,
     /// The last order to each instance.
     pub(super) orders: BTreeMap<Address, SentOrder>,
+    /// Failed orders that are not repeated before the given time. `orders` cannot pace two that alternate, because each replaces the other.
+    order_backoffs: Vec<(Address, Order, Instant)>,
     /// When members were last repaired.
     pub(super) repaired_at: BTreeMap<Address, Instant>,
     /// When replicas could not connect to their keeper.
@@ -240,6 +245,7 @@ impl PlannerState {
         // Forget the pause of an instance that has left the group: it expires automatically.
         self.paused = self.paused.take().filter(|paused| known(&paused.address));
         self.orders.retain(|address, _| known(address));
+        self.order_backoffs.retain(|(_, _, until)| now < *until);
         let lost = input.group.lost.as_ref();
         self.reported
             .extend(lost.and_then(|lost| Some((lost.instance, lost.run_id.clone()?))));
@@ -475,7 +481,19 @@ impl PlannerState {
             (Order::TakeBack, _) if result.is_ok() => self.paused = self.paused.take().filter(of_another),
             _ => {}
         }
+        // An order that could not be saved has still taken effect.
+        if !matches!(result, Ok(_) | Err(OrderFailure::Unsaved)) {
+            let until = order.at.plus(ORDER_RETRY_MS);
+            self.order_backoffs.push((address, order.order.clone(), until));
+        }
         order.answer = Some(result);
+    }
+
+    /// Returns when an order that has just failed may be repeated, even if others have followed it.
+    pub(super) fn backoff_until(&self, address: Address, order: &Order) -> Option<Instant> {
+        let mut backoffs = self.order_backoffs.iter();
+        let latest = backoffs.rfind(|(to, failed, _)| *to == address && failed == order);
+        latest.map(|(_, _, until)| *until)
     }
 
     fn read_after_order(&mut self, address: Address, info: &Arc<InstanceInfo>, now: Instant) {

@@ -16,7 +16,7 @@ use super::DurabilityWatch;
 use super::witnesses::{answer, offset_in_stream};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::sources::recorded_process;
-use crate::planner::state::OrderLinkState;
+use crate::planner::state::{ORDER_RETRY_MS, OrderLinkState};
 use crate::planner::{Action, Order, OrderFailure};
 
 /// How often the primary is read. Writes pause for this long when its last replica dies.
@@ -24,8 +24,7 @@ const POLL_MS: DurationMs = 1_000;
 /// The same while replicas attach to a new primary, which cannot be replaced until they count.
 const POLL_AFTER_SWITCH_MS: DurationMs = 100;
 const AFTER_SWITCH_MS: DurationMs = 3_000;
-/// Backoff before an order is repeated that failed, or that the instance refused.
-const RETRY_MS: DurationMs = 200;
+/// Backoff before an order is repeated that the instance refused.
 const RETRY_REFUSED_MS: DurationMs = 10_000;
 
 /// A record that becomes true once enough replicas have the writes so far.
@@ -329,25 +328,22 @@ pub(super) fn last_result(
     }
 }
 
-/// Orders a minimum, but not right after any failed order. Only an instance's last order is remembered, so two that fail in turn
-/// would each cancel the other's backoff.
 fn require(builder: &mut PlanBuilder<'_>, instance: (Address, &RunId), replicas: u32) {
-    if let LastOrderStatus::Ended(last) = builder.last_order(instance.0, Instant(0), |_| true)
-        && !matches!(last.answer, Some(Ok(_) | Err(OrderFailure::Unsaved)))
-        && !is_due(builder, last.at.plus(RETRY_MS))
-    {
-        return;
-    }
     order_with_backoff(builder, instance, Order::Require { replicas });
 }
 
 /// Sends an order, unless the instance has another one pending or has just had this one.
 pub(super) fn order_with_backoff(builder: &mut PlanBuilder<'_>, (address, run_id): (Address, &RunId), order: Order) {
+    if let Some(until) = builder.state.backoff_until(address, &order)
+        && !is_due(builder, until)
+    {
+        return;
+    }
     if let LastOrderStatus::Ended(last) = builder.last_order(address, Instant(0), |last| *last == order) {
         let is_refused = matches!(last.answer, Some(Err(OrderFailure::Refused(_))));
         if !is_due(
             builder,
-            last.at.plus(if is_refused { RETRY_REFUSED_MS } else { RETRY_MS }),
+            last.at.plus(if is_refused { RETRY_REFUSED_MS } else { ORDER_RETRY_MS }),
         ) {
             return;
         }
@@ -367,4 +363,45 @@ pub(super) fn is_due(builder: &mut PlanBuilder<'_>, at: Instant) -> bool {
         builder.wake_by(at);
     }
     builder.now >= at
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+
+    use super::*;
+    use crate::planner::testing::scene;
+    use crate::planner::{PlannerInput, PlannerState};
+
+    #[test]
+    fn orders_that_fail_in_turn_keep_their_backoff() {
+        let (replica, run_id, mut group) = (ADDRESSES[1], RunId::new("b"), group());
+        group.members.insert(replica, member("b"));
+        group.config.confirming_replicas = 1;
+        group.durability = Some(Arc::default());
+        let input = PlannerInput {
+            group: &group,
+            ..scene()
+        };
+        for failure in [OrderFailure::LeaseLost, OrderFailure::Refused("NOPERM".into())] {
+            let mut state = PlannerState::new(Instant(0));
+            state.link_opened(replica, Ok(healthy_info("b", Role::Replica)), Instant(0));
+            let mut is_sent = |order, now| {
+                state.observe(&input, now);
+                let mut builder = PlanBuilder::new(&input, &state, now);
+                order_with_backoff(&mut builder, (replica, &run_id), order);
+                let Some(action @ Action::Order { .. }) = builder.finish().actions.pop() else {
+                    return false;
+                };
+                state.on_action_started(&input, &action, now);
+                state.on_order_reply(replica, Err(failure.clone()), now);
+                true
+            };
+            for (ms, expected) in [(1, true), (2, false), (1_000, true), (1_001, false)] {
+                for order in [Order::Disconnect, Order::Require { replicas: 0 }] {
+                    assert_eq!(is_sent(order, Instant(ms)), expected, "{failure:?} at {ms} ms");
+                }
+            }
+        }
+    }
 }
