@@ -557,6 +557,126 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "Both instances of a pair restart just after a promotion, the primary twice. Neither shows a replication id that is on \
             record, and the group waits for an operator",
     },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_001_420,
+        variant: 0,
+        invariant: "confirmed writes survive: A1 lacks",
+        cause: "The primary loses its data, and the only replica with the last writes has restarted from files that show no position. \
+            Those writes have emptied a queue, so it looks emptied, and a replica that still has jobs is promoted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_004_725,
+        variant: 0,
+        invariant: "65 s after the last fault: A0 has Minimum",
+        cause: "On Redis 6, the primary restarts from files that show no position, and a replica has restarted or resynced. The group \
+            waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_005_458,
+        variant: 0,
+        invariant: "60 s after the last fault: A2 has Minimum",
+        cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
+            The group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_006_784,
+        variant: 0,
+        invariant: "60 s after the last fault: A0 has Minimum",
+        cause: "On Redis 6, the primary restarts from files that show no position, and a replica has restarted or resynced. The group \
+            waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_010_295,
+        variant: 0,
+        invariant: "65 s after the last fault: shard-1: A2 serves",
+        cause: "The nodes are restored from a backup that is several switches old, while the primary is down. It returns with \
+            replication ids that the backup does not know, and is not adopted",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_013_059,
+        variant: 0,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "The primary restarts empty after clients have emptied its queue. The replicas lack those deletions, so their keys count \
+            as deleted. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_013_402,
+        variant: 0,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_013_817,
+        variant: 0,
+        invariant: "80 s after the last fault: A2 has Minimum",
+        cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
+            The group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_014_370,
+        variant: 0,
+        invariant: "confirmed writes survive: A0 lacks",
+        cause: "On Redis 6, all instances crash during a switchover, and return with an empty queue and without a position. The one that \
+            is promoted lacks writes that have left no key",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_015_074,
+        variant: 0,
+        invariant: "confirmed writes survive: A2 has the confirmed",
+        cause: "The primary restarts empty after clients have emptied its queue. The replicas lack those deletions, so their keys count \
+            as deleted. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_016_978,
+        variant: 0,
+        invariant: "65 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
+            operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_017_812,
+        variant: 0,
+        invariant: "confirmed writes survive: A1 has the confirmed",
+        cause: "On Redis 6, the primary restarts, and clients empty its queue before the replicas are attached again. It then restarts \
+            empty, which matches its last state, and the replicas are attached to it. The loss is reported",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_018_181,
+        variant: 0,
+        invariant: "60 s after the last fault: A0 has Minimum",
+        cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
+            The group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_018_300,
+        variant: 0,
+        invariant: "60 s after the last fault: A0 has Minimum",
+        cause: "The primary is cut off just after a replica has joined, before that one vouches as a confirmer. It restarts with an \
+            emptied queue, and the group waits for an operator",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 371_677_403_000_018_485,
+        variant: 0,
+        invariant: "65 s after the last fault: A1 has Minimum",
+        cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
+            The group waits for an operator",
+    },
 ];
 
 impl ExpectedFailure {
