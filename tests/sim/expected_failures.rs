@@ -677,6 +677,14 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
             The group waits for an operator",
     },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 96_058_316_000_016_196,
+        variant: 0,
+        invariant: "65 s after the last fault: shard-1: A1 is no primary",
+        cause: "On Redis 6, the former primary returns with other paths, and is quarantined. The new primary restarts as its replica, \
+            from an old configuration file, so all members copy a quarantined instance and wait for an operator",
+    },
 ];
 
 impl ExpectedFailure {
