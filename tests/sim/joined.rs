@@ -57,6 +57,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         627_875_874_000_042_997,
         3_112_202_600_051_270,
         3_112_202_600_085_010,
+        2_630_834_521_000_068_164,
     ],
     seeds: 1_000,
     goals: || GOALS.to_vec(),

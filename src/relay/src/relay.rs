@@ -153,9 +153,11 @@ pub struct Relay {
     follower_times: Timeline,
     /// The batch that the decider has partly lost in a failover, if any.
     straddled: Option<PartlyLostBatch>,
-    /// Writes that only a keeper had. They join the unit of this relay's first mark, which is kept until the decider has it.
+    /// Writes that only a keeper had. They join the unit of this relay's first mark, which ends at `stranded_end`.
     stranded: Vec<OutgoingItem>,
-    stranded_flight: Option<Arc<InFlightUnit>>,
+    stranded_end: Option<u64>,
+    /// In-flight units that have gained or lost writes, by end offset. A second read of the follower's stream would not show that.
+    edited_flights: BTreeMap<u64, Arc<InFlightUnit>>,
 
     /// Follower offset up to which writes were sent. Up to `echoed` they have reappeared in the
     /// decider's stream.
@@ -239,7 +241,8 @@ impl Relay {
             follower_times: Timeline::default(),
             straddled: None,
             stranded: Vec::new(),
-            stranded_flight: None,
+            stranded_end: None,
+            edited_flights: BTreeMap::new(),
             sent: decider.applied,
             echoed: follower.confirmed,
             sent_seen: decider.confirmed,
@@ -286,7 +289,7 @@ impl Relay {
 
     /// Whether the decider may still lack writes of [`Relay::deliver_stranded`].
     pub fn has_stranded(&self) -> bool {
-        !self.stranded.is_empty() || self.stranded_flight.is_some()
+        !self.stranded.is_empty() || self.stranded_end.is_some()
     }
 
     /// Whether the relay has room for more units of the decider's stream.
@@ -461,7 +464,14 @@ impl Relay {
         };
         self.rivals.sweep(seen);
         self.rival_log.sweep(seen);
-        self.stranded_flight.take_if(|flight| flight.end <= self.echoed);
+        self.stranded_end.take_if(|end| *end <= self.echoed);
+        while let Some(first) = self
+            .edited_flights
+            .first_entry()
+            .filter(|first| *first.key() <= self.echoed)
+        {
+            first.remove();
+        }
         self.decider_times.forget_until(seen);
         self.follower_times.forget_until(self.echoed);
     }

@@ -127,6 +127,14 @@ impl UnitClassifier {
     }
 }
 
+/// What a unit has lost to newer writes of clients.
+#[derive(Default)]
+struct Beaten {
+    has_any: bool,
+    /// Keys that have lost a reset, on which the unit's following writes build.
+    resets: BTreeSet<Bytes>,
+}
+
 impl Relay {
     /// Processes the next unit of the follower's stream.
     pub fn on_follower_unit(&mut self, unit: StreamUnit, now_ms: u64) {
@@ -161,25 +169,31 @@ impl Relay {
                 mark.is_some_and(|(.., filling)| filling != FillMode::No),
             );
         }
+        let mut beaten = Beaten::default();
         if was_sent {
             flight
                 .writes()
                 .for_each(|write| self.sent_before.add(write, flight.end));
         } else {
-            let mut lost_keys = BTreeSet::new();
-            flight.items.retain_mut(|item| self.keep_unbeaten(item, &mut lost_keys));
+            flight.items.retain_mut(|item| self.keep_unbeaten(item, &mut beaten));
         }
         for item in &flight.items {
             self.judge(item, was_sent);
         }
         let linked = flight.writes().filter(|write| write.reach == WriteDependency::Linked);
         let linked = Vec::from_iter(linked.flat_map(WriteCommand::keys).cloned());
-        if !flight.items.is_empty() {
+        let is_edited = has_stranded || beaten.has_any;
+        if is_edited || !flight.items.is_empty() {
             let flight = Arc::new(flight);
-            if has_stranded {
-                self.stranded_flight = Some(flight.clone());
+            if is_edited {
+                self.edited_flights.insert(flight.end, flight.clone());
             }
-            self.flights.push(flight, was_sent);
+            if !flight.items.is_empty() {
+                if has_stranded {
+                    self.stranded_end = Some(flight.end);
+                }
+                self.flights.push(flight, was_sent);
+            }
         }
         // A later write of the unit may have unsettled the source of an earlier one.
         self.spread(Vec::from_iter(
@@ -258,8 +272,8 @@ impl Relay {
     }
 
     /// Drops the parts of a write replayed by the relay for which a client has just made a newer
-    /// write. Returns whether any part remains. `lost_keys` have lost a reset, on which the unit's following writes build.
-    fn keep_unbeaten(&mut self, item: &mut OutgoingItem, lost_keys: &mut BTreeSet<Bytes>) -> bool {
+    /// write. Returns whether any part remains.
+    fn keep_unbeaten(&mut self, item: &mut OutgoingItem, so_far: &mut Beaten) -> bool {
         let OutgoingItem::Write(write, origin) = item else {
             return true;
         };
@@ -280,14 +294,15 @@ impl Relay {
             let written_ms = last.map(|last| self.follower_times.latest_ms(last).unwrap_or(self.now_ms));
             written_ms.is_some_and(|written_ms| written_ms > at_ms + DELAYED_AFTER_MS)
                 || is_unknown(&touch.key)
-                || lost_keys.contains(&touch.key)
+                || so_far.resets.contains(&touch.key)
         };
         if !write.touches.iter().any(is_beaten) {
             return true;
         }
         let beaten = write.filter(is_beaten).unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_beaten(touch));
-        lost_keys.extend(
+        so_far.has_any = true;
+        so_far.resets.extend(
             beaten
                 .touches
                 .iter()

@@ -78,9 +78,9 @@ impl Relay {
     pub fn on_backlog_unit(&mut self, unit: StreamUnit) {
         if unit.end > self.sent {
             let mut classifier = UnitClassifier::new(self.reread.back().map_or(self.sent_seen, |last| last.seen));
-            let stranded = self.stranded_flight.clone().filter(|flight| flight.end == unit.end);
+            let edited = self.edited_flights.get(&unit.end).cloned();
             let flight =
-                stranded.unwrap_or_else(|| Arc::new(classifier.classify(unit, &self.ids[0], self.now_ms).flight));
+                edited.unwrap_or_else(|| Arc::new(classifier.classify(unit, &self.ids[0], self.now_ms).flight));
             self.reread_bytes += flight.bytes();
             self.reread.push_back(flight);
         }
