@@ -150,10 +150,7 @@ impl Relay {
             lost_behind,
         } = self.scout.classify(unit, &self.ids[0], written_ms);
         self.scouted = flight.end;
-        if self.has_flushed && self.began_at.is_none() {
-            // The flush has removed these writes, and the expiry times of their keys.
-            flight.items.clear();
-        }
+        self.drop_flushed(&mut flight);
         let relay = self.first[1].stamp.relay;
         let is_own = |stamp: BatchStamp| stamp.relay == relay && stamp.batch > 0;
         let has_stranded = !self.stranded.is_empty() && mark.is_some_and(|(stamp, ..)| is_own(stamp));
@@ -215,6 +212,13 @@ impl Relay {
             }
             Some(_) if self.began_at.is_some() => self.end = Some(RelayExit::Replaced),
             _ => {}
+        }
+    }
+
+    /// Drops writes from before this relay's flush, which has removed them and the expiry times of their keys.
+    pub(super) fn drop_flushed(&self, flight: &mut InFlightUnit) {
+        if self.has_flushed && self.began_at.is_none_or(|began_at| flight.end <= began_at) {
+            flight.items.clear();
         }
     }
 

@@ -79,8 +79,11 @@ impl Relay {
         if unit.end > self.sent {
             let mut classifier = UnitClassifier::new(self.reread.back().map_or(self.sent_seen, |last| last.seen));
             let edited = self.edited_flights.get(&unit.end).cloned();
-            let flight =
-                edited.unwrap_or_else(|| Arc::new(classifier.classify(unit, &self.ids[0], self.now_ms).flight));
+            let flight = edited.unwrap_or_else(|| {
+                let mut flight = classifier.classify(unit, &self.ids[0], self.now_ms).flight;
+                self.drop_flushed(&mut flight);
+                Arc::new(flight)
+            });
             self.reread_bytes += flight.bytes();
             self.reread.push_back(flight);
         }
