@@ -685,6 +685,14 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "On Redis 6, the former primary returns with other paths, and is quarantined. The new primary restarts as its replica, \
             from an old configuration file, so all members copy a quarantined instance and wait for an operator",
     },
+    ExpectedFailure {
+        simulator: &redis_clusters::SIMULATOR,
+        seed: 1_635_172_166_000_000_039,
+        variant: 0,
+        invariant: "a primary loses a slot with keys",
+        cause: "The replica of a slot's source restarts 50 ms after the move, and the source dies half a second later. The replica wins \
+            the election with its outdated slots, and the new owner deletes the keys",
+    },
 ];
 
 impl ExpectedFailure {
