@@ -341,3 +341,58 @@ impl Relay {
         self.decider_times.earliest_ms(byte).max(by_echo)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use cfgserver_model::resp::request;
+    use cfgserver_model::writes::WriteCommand;
+
+    use crate::relay::{Relay, RelayLimits};
+    use crate::start::{DesiredRoles, ObservedSide, StartPlan};
+    use crate::units::{StreamItem, StreamUnit, UnitAssembler};
+
+    fn write(key: &str, end: u64) -> StreamUnit {
+        let mut assembler = UnitAssembler::without_waiting();
+        assembler.push(request(["SET", key, "1"]), end);
+        assembler.next(0).unwrap()
+    }
+
+    /// Returns the keys that a second read queues for the decider, of one write on each side of the first mark.
+    fn reread_keys(flushes: bool) -> Vec<Bytes> {
+        let side = ObservedSide {
+            is_empty: true,
+            ..ObservedSide::default()
+        };
+        let roles = DesiredRoles {
+            flush: u64::from(flushes),
+            ..DesiredRoles::default()
+        };
+        let start = StartPlan::plan(&[side.clone(), side], roles, 1, 0).unwrap();
+        let first_mark = StreamUnit {
+            end: 200,
+            items: vec![StreamItem::Mark(Box::new(start.marks[1].clone()))],
+        };
+        let stream = [write("before", 100), first_mark, write("after", 300)];
+        let limits = RelayLimits {
+            flight_bytes: 0,
+            ..RelayLimits::default()
+        };
+        let mut relay = Relay::new(start, Vec::new(), limits, 0);
+        for unit in stream.clone() {
+            relay.on_follower_unit(unit, 0);
+        }
+        assert_eq!(relay.backlog_start(), Some(0));
+        for unit in stream {
+            relay.on_backlog_unit(unit);
+        }
+        let writes = relay.reread.iter().flat_map(|flight| flight.writes());
+        writes.flat_map(WriteCommand::keys).cloned().collect()
+    }
+
+    #[test]
+    fn a_second_read_drops_only_the_writes_that_a_flush_has_removed() {
+        assert_eq!(reread_keys(true), ["after"]);
+        assert_eq!(reread_keys(false), ["before", "after"]);
+    }
+}
