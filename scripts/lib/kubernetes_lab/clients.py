@@ -1,6 +1,7 @@
 """Clients that write all the time, and remember what was acknowledged."""
 
 import itertools
+import os
 import threading
 import time
 
@@ -14,6 +15,9 @@ from cluster import Failure
 TIMEOUTS = {"socket_connect_timeout": 0.2, "socket_timeout": 1, "retry": Retry(NoBackoff(), 0)}
 INTERVAL_S = 0.02
 CONFIRM_MS = 500
+
+# redis-py parses the system's CA bundle for every TLS connection, which can take longer than a switchover. The lab has its own CA.
+os.environ["SSL_CERT_FILE"] = os.devnull
 
 
 class Login(redis.CredentialProvider):
