@@ -62,7 +62,10 @@ def prepare_host() -> None:
     run("mount", "--bind", write("resolv.conf", resolver), "/etc/resolv.conf")
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     run("mount", "--make-rshared", "/")
-    network = ["link set lo up", "link add cni0 up type bridge", f"address add {HOST}/24 dev cni0", f"route add {SERVICES} dev cni0"]
+    # A bridge without a fixed MAC address takes the lowest of its ports, so it changes as pods come and go. Running pods would
+    # then reach neither DNS nor Services until their ARP entry expires, after about 30 s.
+    bridge = "link add cni0 address 02:00:00:00:00:01 up type bridge"
+    network = ["link set lo up", bridge, f"address add {HOST}/24 dev cni0", f"route add {SERVICES} dev cni0"]
     run("ip", "-batch", "-", stdin="\n".join(network) + "\n")
     # A redirect would let replies of pods bypass the translation of Service addresses.
     for interface in ["all", "cni0"]:

@@ -24,7 +24,7 @@ create() {
         REDISCLI_AUTH=$(cat node-password) timeout 10 redis-cli "$@" -x ACL SETUSER "$user" on $rules 2>&1) || true
     fi
     [ "$reply" != OK ] || break
-    echo "waiting to create the user $user: $reply"
+    echo "waiting to create the user $user: ${reply:-no reply from the nodes}"
     case $reply in
       # Frequent failures would raise an alert.
       *WRONGPASS*) sleep 10 ;;
