@@ -38,8 +38,17 @@ def measure(planes, given, results):
                 for scene in scenes:
                     measure_rate(scene, results, name, connections, pipeline, count, *words)
                 take(results["limit"], name, rate(limit, connections, pipeline, max(count, connections * pipeline), *words))
-        for scene in scenes * given.runs:
-            measure_rate(scene, results, "replicas 50x1", 50, 1, given.scaled(100_000), "SENTINEL", "REPLICAS", name_of(0))
+        measure_long_reply(scenes, given, results, "replicas 50x1", 50, given.scaled(100_000), "SENTINEL", "REPLICAS", name_of(0))
+
+
+def measure_long_reply(scenes, given, results, name, connections, count, *words):
+    """Also measures a server that sends cfgserver's reply without computing it, because the client needs most of the time."""
+    reply = call(scenes[-1].plane.ports[0], *words, timeout=30)
+    limit = start_limit(scenes[0].workspace, given, encode_reply(reply))
+    for _ in range(given.runs):
+        for scene in scenes:
+            measure_rate(scene, results, name, connections, 1, count, *words)
+        take(results["limit"], name, rate(limit, connections, 1, max(count, connections), *words))
 
 
 def measure_rate(scene, results, name, connections, pipeline, count, *words):
@@ -52,17 +61,10 @@ def measure_rate(scene, results, name, connections, pipeline, count, *words):
 
 
 def lists(planes, given, results):
-    """Measures MASTERS and INFO with a thousand groups, and a server that sends the same bytes without computing them: the
-    client needs most of the time."""
+    """Measures MASTERS and INFO with a thousand groups."""
     with side_by_side(planes, given.scaled(GROUPS_OF_LISTS)) as scenes:
         for name, count, words in [("masters", 400, ["SENTINEL", "MASTERS"]), ("info", 8_000, ["INFO", "sentinel"])]:
-            count = given.scaled(count)
-            reply = call(scenes[-1].plane.ports[0], *words, timeout=30)
-            limit = start_limit(scenes[0].workspace, given, encode_reply(reply))
-            for _ in range(given.runs):
-                for scene in scenes:
-                    measure_rate(scene, results, name, 10, 1, count, *words)
-                take(results["limit"], name, rate(limit, 10, 1, max(count, 10), *words))
+            measure_long_reply(scenes, given, results, name, 10, given.scaled(count), *words)
 
 
 def take(found, name, numbers):
