@@ -27,7 +27,7 @@ mod secrets;
 pub use acceptor::{Acceptor, Caller, PeerReplyFuture, PeerService};
 use cfgserver_model::macros::named_enum;
 pub use handshake::HandshakeRefusal;
-pub use link::{CallError, Link, LinkParts, LinkPurpose, Links, PendingPeerReply};
+pub use link::{CallError, Link, LinkParts, LinkPurpose, Links, PendingPeerReply, Redirect};
 pub use local::{LocalPeerIdentity, Secret};
 pub use round_trip::RoundTrip;
 

@@ -23,7 +23,7 @@ use super::sequences::done;
 use super::shared::ConsensusCore;
 use super::types::{Metrics, TypeConfig};
 use super::write::write_error;
-use crate::peers::Call;
+use crate::peers::{Call, Redirect};
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that is silent for this long is not waited for. Installing a snapshot can silence it for seconds.
@@ -141,6 +141,14 @@ impl ConsensusCore {
         self.change(|| self.raft.change_membership(voter(), true)).await?;
         info!(target: "cfgserver::raft", node = id, address, "node promoted to voter");
         self.await_voter(id).await
+    }
+
+    /// Lets this node reach a moved member before the move is recorded. Recording it needs a leader, and that member's vote may be
+    /// needed to elect one. `None` if the member does not run at `address`, or is recorded there already.
+    pub(super) async fn reach_moved(&self, id: NodeId, address: &str) -> Option<Redirect<'_>> {
+        self.address_of(id).filter(|known| id != self.me && known != address)?;
+        probe(&self.links, Some(id), address).await.ok()?;
+        Some(self.links.redirect(id, address))
     }
 
     /// Updates a member's address, after verifying that the member runs there.

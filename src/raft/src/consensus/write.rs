@@ -181,6 +181,10 @@ impl ConsensusCore {
         let limit = RequestRow::of(&write).timeout.duration(self.write_timeout);
         // A node that removes itself may never apply that entry, so it must not wait for it.
         let leaves = write == Write::Admin(AdminRequest::RemoveNode { id: self.me });
+        let _redirect = match &write {
+            Write::Admin(AdminRequest::MoveNode { id, address }) => Box::pin(self.reach_moved(*id, address)).await,
+            _ => None,
+        };
         let until = self.clock.now().plus(limit.as_millis() as u64);
         let done = self.try_until(write, requester, until).await?;
         if leaves {

@@ -201,6 +201,23 @@ pub struct LinkParts {
 pub struct Links {
     parts: LinkParts,
     open: Arc<Mutex<BTreeMap<(NodeId, LinkPurpose), Link>>>,
+    /// Addresses that replace those of the membership, while a [`Redirect`] exists.
+    redirects: Arc<Mutex<BTreeMap<NodeId, Arc<str>>>>,
+}
+
+/// Keeps a peer's links at another address until it is dropped.
+#[must_use]
+pub struct Redirect<'a> {
+    links: &'a Links,
+    id: NodeId,
+    address: Arc<str>,
+}
+
+impl Drop for Redirect<'_> {
+    fn drop(&mut self) {
+        // Leave the redirect of a later request in place.
+        lock(&self.links.redirects).retain(|id, address| *id != self.id || !Arc::ptr_eq(address, &self.address));
+    }
 }
 
 impl Links {
@@ -208,11 +225,14 @@ impl Links {
         Self {
             parts,
             open: Arc::default(),
+            redirects: Arc::default(),
         }
     }
 
     /// Returns the link to a peer, creating it if there is none or its address changed.
     pub fn get(&self, id: NodeId, address: &str, purpose: LinkPurpose) -> Link {
+        let redirect = lock(&self.redirects).get(&id).cloned();
+        let address = redirect.as_deref().unwrap_or(address);
         let mut open = lock(&self.open);
         match open.get(&(id, purpose)) {
             Some(link) if *link.address == *address => link.clone(),
@@ -221,6 +241,17 @@ impl Links {
                 open.insert((id, purpose), link.clone());
                 link
             }
+        }
+    }
+
+    /// Makes [`Links::get`] use `address` for a peer. Each handshake still verifies the peer's id and data directory.
+    pub fn redirect(&self, id: NodeId, address: &str) -> Redirect<'_> {
+        let address: Arc<str> = address.into();
+        lock(&self.redirects).insert(id, address.clone());
+        Redirect {
+            links: self,
+            id,
+            address,
         }
     }
 

@@ -408,6 +408,34 @@ async fn a_leader_that_nobody_can_connect_to_hands_over_and_is_down_until_it_is_
 }
 
 #[tokio::test]
+async fn a_moved_node_that_lags_and_is_needed_for_the_majority_is_recorded_through_another() {
+    let mut nodes = three(|_| {}).await;
+    let staying = nodes.remove(leader(&nodes).await);
+    let mut plan = nodes.remove(0).kill().await;
+    staying.monitor("orders", 6379).await;
+    nodes.remove(0).kill().await;
+    let address = staying.address.clone();
+    let own_plan = staying.kill().await;
+    let staying = TestNode::start(own_plan, listen_again(&address).await).await.unwrap();
+    plan.formation = RaftBootstrap::Alone;
+    let moved = TestNode::start(plan, reserve().0).await.unwrap();
+    record_move(&staying, &moved).await;
+    staying.monitor("users", 6380).await;
+    until_true("it gets the log", || moved.knows("orders") && moved.knows("users")).await;
+    moved.kill().await;
+    staying.kill().await;
+}
+
+#[tokio::test]
+async fn a_moved_leader_records_its_address_through_another_node() {
+    let (moved, second, _) = elect_a_moved_node().await;
+    record_move(&second, &moved).await;
+    second.monitor("users", 6380).await;
+    moved.kill().await;
+    second.kill().await;
+}
+
+#[tokio::test]
 async fn a_moved_leader_that_has_no_successor_records_its_own_address() {
     let (moved, second, _) = elect_a_moved_node().await;
     record_move(&moved, &moved).await;
