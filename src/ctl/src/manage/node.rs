@@ -459,19 +459,25 @@ async fn join(
 }
 
 fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>, seed: &str) -> String {
-    let mut settings = vec![
+    let (data, config) = ("/var/lib/cfgserver", "/etc/cfgserver/node.toml");
+    let settings = [
         ("node-id", id.to_string()),
         ("join", format!("\"{seed}\"")),
         ("advertise", format!("\"{address}\"")),
     ];
-    let mut files = "";
+    let (mut files, mut listen) = ("", String::new());
     if origin == Origin::NewHost {
         let any = if address.ip().is_some_and(|ip| ip.is_ipv4()) {
             "0.0.0.0"
         } else {
             "[::]"
         };
-        settings.push(("listen", format!("\"{any}:{}\"", address.port)));
+        // Peers use `listen`, or else `tls-listen`. Adding `listen` beside that one would open a plaintext port.
+        listen = format!(
+            "key=$(grep -oE '^ *(tls-)?listen' {config} | tr -d ' ' | sort | head -n 1); sed -i \"/^ *${{key:=listen}} *=/d\" {config}; \
+             echo \"$key = '{any}:{}'\" >> {config}\n    ",
+            address.port
+        );
         files = "Copy node.toml and the secrets that it names from another node, with their owners, and correct any other address of that host in it. ";
     }
     let names = Vec::from_iter(settings.iter().map(|(name, _)| *name)).join("|");
@@ -481,14 +487,13 @@ fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>
             .map(|(name, value)| shell::word(format!("{name} = {value}"))),
     )
     .join(" ");
-    let (data, config) = ("/var/lib/cfgserver", "/etc/cfgserver/node.toml");
     format!(
         "{files}On {}, run as root:\n\n    \
          systemctl stop cfgserver\n    \
          install -d -m 700 {data}.before-{id} && find {data} -mindepth 1 -maxdepth 1 -exec mv -t {data}.before-{id} {{}} +\n    \
          sed -i -E '/^ *(peers|{names}) *=/d' {config}\n    \
          printf '%s\\n' {lines} >> {config}\n    \
-         systemctl enable --now cfgserver\n\n\
+         {listen}systemctl enable --now cfgserver\n\n\
          Without the package, start it with an empty data directory, and instead of --peers: --node-id {id} {} {}\n",
         address.host,
         shell::option("--join", seed),
@@ -540,4 +545,46 @@ pub fn transfer(options: &TransferOptions, operator: &Operator, nodes: &ClusterC
             &format!("leadership to {whom}"),
         ))
     })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// Returns the listeners of a copied `node.toml` after the printed commands have edited it.
+    fn listeners_after_edit(copied: &str) -> Vec<String> {
+        let new = Newcomer {
+            id: None,
+            address: &HostPort::parse_node("10.0.0.4:7000").unwrap(),
+            origin: Origin::NewHost,
+        };
+        let printed = start_instructions(4, new, "10.0.0.1:26379");
+        let edits = printed.lines().filter(|line| line.contains("/etc/cfgserver/node.toml"));
+        let edits = Vec::from_iter(edits)
+            .join("\n")
+            .replace("/etc/cfgserver/node.toml", "$file");
+        let script = format!("set -e; file=$(mktemp); printf %s \"$0\" >$file\n{edits}\ngrep listen $file; rm $file");
+        let output = Command::new("sh").args(["-c", &script, copied]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout)
+            .unwrap()
+            .lines()
+            .map(str::to_owned)
+            .collect()
+    }
+
+    #[test]
+    fn a_new_node_listens_for_peers_as_the_node_whose_file_it_copies() {
+        let (plain, tls) = ("listen = \"10.0.0.1:26379\"\n", "tls-listen = \"0.0.0.0:26380\"\n");
+        assert_eq!(listeners_after_edit(plain), ["listen = '0.0.0.0:7000'"]);
+        assert_eq!(listeners_after_edit(""), ["listen = '0.0.0.0:7000'"]);
+        assert_eq!(listeners_after_edit(tls), ["tls-listen = '0.0.0.0:7000'"]);
+        assert_eq!(
+            listeners_after_edit(&format!("{tls}{plain}")),
+            [tls.trim_end(), "listen = '0.0.0.0:7000'"]
+        );
+    }
 }
