@@ -32,7 +32,7 @@ pub use document::{DrainPhase, DrainRow, PlannedRow, PlannedStatus, STUCK_AFTER_
 pub use instance_changes::{
     AccessConfig, AccessSetup, JoinRequirements, JoinTarget, JoiningInstanceInfo, JoiningInstances, MembersPhase,
     MembersRow, MembershipBlockers, StaleReads, UnusedRow, Visit, VisitOrder, check_members, is_former_primary,
-    may_order,
+    may_order, unread_users_warning,
 };
 use instance_changes::{group_lines, members_rows, unused_rows};
 pub use plan::{DrainBlocker, DrainBlockerKind, DrainPlan, on_hold_line};

@@ -21,6 +21,8 @@ pub use info::{
 };
 pub use link_error::{LinkError, OrderError};
 pub use query_error::{QueryError, QueryErrorKind};
-pub use refusal::{is_access_error, is_maxclients_error, is_not_ready_error, is_oom_error, with_rename_hint};
+pub use refusal::{
+    is_access_error, is_maxclients_error, is_not_ready_error, is_oom_error, is_permission_error, with_rename_hint,
+};
 pub use slots::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, reply_as_u64};
 pub use watchers::{SentinelSubscriber, sentinel_subscribers};

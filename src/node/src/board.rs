@@ -338,6 +338,10 @@ impl Sightings for Board {
         lock(&self.receptions).lacking_logins(group)
     }
 
+    fn hides_users(&self, group: &Group) -> bool {
+        lock(&self.receptions).hides_users(group)
+    }
+
     fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
         lock(&self.redis_clusters).snapshot(name)
     }

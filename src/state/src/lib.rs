@@ -94,5 +94,5 @@ pub use replicated::{State, StateHeader};
 pub use restored::LostRevisions;
 pub use rollout::{CanaryGroup, Rollout, RolloutOptions, RolloutStage, RolloutUpdate};
 pub use shared_settings::{AnnouncedAddress, SharedSetting, SharedSettings};
-pub use splits::SplitChange;
+pub use splits::{SplitChange, kept_settings};
 pub use zones::{ZoneCache, Zones};

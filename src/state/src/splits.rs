@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
+use cfgserver_model::settings::SettingSpec;
 use cfgserver_model::{
     Address, CollectMap, EventKind, Failover, FailoverStage, FormerMember, Group, GroupName, JoiningInstance,
     Membership, OriginalMonitorArgs, ReconfStep, Revision, SettingOverrides, SplitCandidate, settings,
@@ -232,9 +233,9 @@ pub(super) fn cut_over(
     Ok(())
 }
 
-/// Returns `own` plus the source group's credentials, connection settings and protection of confirmed writes, unless the fleet file
-/// sets others for the new group.
-pub(super) fn with_kept_settings(group: &Group, own: &SettingOverrides) -> SettingOverrides {
+/// Returns the settings that a new half takes from its source group: credentials, connection settings and the protection of confirmed
+/// writes, unless the fleet file sets others for the new group in `own`.
+pub fn kept_settings(group: &Group, own: &SettingOverrides) -> Vec<&'static SettingSpec> {
     const KEPT: [&str; 7] = [
         "auth-user",
         "auth-pass",
@@ -244,15 +245,16 @@ pub(super) fn with_kept_settings(group: &Group, own: &SettingOverrides) -> Setti
         "tls-name",
         "confirming-replicas",
     ];
+    let is_set = |row| own.settings.iter().any(|set| settings::belongs_to_row(row, set));
+    let is_kept = |row: &&'static SettingSpec| KEPT.contains(&row.name) && group.own.has(row.name) && !is_set(row);
+    settings::TABLE.iter().copied().filter(is_kept).collect()
+}
+
+/// Returns `own` plus the [`kept_settings`].
+pub(super) fn with_kept_settings(group: &Group, own: &SettingOverrides) -> SettingOverrides {
     let mut all = own.clone();
-    for row in settings::TABLE.iter().copied().filter(|row| KEPT.contains(&row.name)) {
-        let is_set = own
-            .settings
-            .iter()
-            .any(|setting| settings::belongs_to_row(row, setting));
-        if !is_set && group.own.has(row.name) {
-            all.settings.extend(settings::settings_of_row(&group.config, row));
-        }
+    for row in kept_settings(group, own) {
+        all.settings.extend(settings::settings_of_row(&group.config, row));
     }
     all
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Redis, wait_until};
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Redis, cfgserver, shown, wait_until};
 
 #[test]
 fn an_instance_joins_with_the_password_and_the_users_of_its_group_and_its_own_settings() {
@@ -40,5 +40,41 @@ fn an_instance_joins_with_the_password_and_the_users_of_its_group_and_its_own_se
     let file = fs::read_to_string(new.folder().join("redis.conf")).unwrap();
     for line in ["replica-serve-stale-data no", "user web on", "masterauth"] {
         assert!(file.contains(line), "{line}\n{file}");
+    }
+}
+
+#[test]
+fn the_operator_is_warned_if_the_users_of_the_primary_cannot_be_read() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Cluster::start(&lab, 1).nodes.remove(0);
+    let run = |words: &[&str]| {
+        let output = cfgserver()
+            .args(words)
+            .args(["--node", &node.address().to_string()])
+            .output();
+        shown(&output.unwrap())
+    };
+    let warning = "denied the ACL users of";
+    for (name, is_warned) in [("hidden", true), ("listed", false)] {
+        let (primary, new) = (Redis::start(&lab, &[]), Redis::start(&lab, &[]));
+        if is_warned {
+            assert!(primary.call(&["ACL", "SETUSER", "default", "-acl"]).is_ok());
+        }
+        let [first, second] = [&primary, &new].map(|redis| format!("127.0.0.1:{}", redis.port));
+        assert!(
+            node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", &primary.port.to_string(), "1"])
+                .is_ok()
+        );
+        wait_until("the node has asked for the users", FAILOVER, || {
+            primary.call(&["INFO", "everything"]).text().contains("cmdstat_acl")
+                && node.call(&["CFG", "STATUS", name]).text().contains("hides-users") == is_warned
+        });
+
+        let file = lab.folder().join("fleet.toml");
+        fs::write(&file, format!("[groups.{name}]\ninstances = [{first:?}, {second:?}]\n")).unwrap();
+        let (code, planned) = run(&["plan", file.to_str().unwrap()]);
+        assert!(code == 2 && planned.contains(warning) == is_warned, "{planned}");
+        let (code, added) = run(&["replica", "add", name, &second, "--no-wait"]);
+        assert!(code == 0 && added.contains(warning) == is_warned, "{added}");
     }
 }

@@ -388,6 +388,33 @@ fn with_confirming_replicas_both_candidates_refuse_writes_until_the_split_is_com
 }
 
 #[test]
+fn the_plan_names_the_settings_that_a_new_half_takes_and_the_file_lacks() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Cluster::start(&lab, 1).nodes.remove(0);
+    let servers = ["s1", "b-s1"].map(|name| (name.to_owned(), [(); 2].map(|()| Redis::start(&lab, &[]))));
+    let own = |group: &str| format!("[groups.{group}]\nconfirming-replicas = 1\n");
+    node.apply_fleet(&file(&servers[..1]));
+    let plan = |more: &str| {
+        let path = lab.folder().join("fleet.toml");
+        std::fs::write(&path, file(&servers) + &own("sigma-s1") + more).unwrap();
+        let address = node.address().to_string();
+        shown(
+            &cfgserver()
+                .args(["plan", "--node", &address])
+                .arg(path)
+                .output()
+                .unwrap(),
+        )
+    };
+    wait_until("the group can be split", FAILOVER, || plan("").0 == 2);
+    let warning = "sigma-b-s1 takes confirming-replicas from sigma-s1";
+    let (_, without) = plan("");
+    assert!(without.contains(warning), "{without}");
+    let (code, with) = plan(&own("sigma-b-s1"));
+    assert!(code == 2 && !with.contains(warning), "{with}");
+}
+
+#[test]
 fn a_split_is_pending_work_of_its_own_groups_only() {
     let Some(lab) = Lab::open() else { return };
     let node = Cluster::start(&lab, 1).nodes.remove(0);

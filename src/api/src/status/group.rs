@@ -38,6 +38,9 @@ pub struct GroupStatus {
     /// What the nodes cannot tell, and need not be corrected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The primary denied `ACL LIST` when this node last sent it, so a new instance would not get them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hides_users: bool,
     /// The pool servers that this group backs.
     pub servers: Vec<ServerRow>,
     /// Its instances, the primary first.
@@ -173,6 +176,7 @@ impl GroupStatus {
                 .into_iter()
                 .chain(confirmed_writes::notes(sources, group))
                 .collect(),
+            hides_users: sources.sightings.hides_users(group),
             servers: servers.collect(),
             instances: instance_rows(sources, group, &seen, &selection, |_| true),
             isolated_primary: isolated(group, seen.get(&group.primary)),

@@ -7,7 +7,9 @@ use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_io::clock::Clock;
-use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus, pause_notice};
+use cfgserver_maintenance::planned_work::{
+    MembersPhase, MembersRow, PlannedStatus, pause_notice, unread_users_warning,
+};
 use cfgserver_model::text::shell;
 use cfgserver_model::{DurationMs, HostPort, PlannedWorkMode};
 use clap::Args;
@@ -79,7 +81,12 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let place = instance.to_string();
         let mut words = vec!["CFG", "REPLICA", "ADD", name, &place];
         words.extend(options.discard_data.then_some("DISCARD-DATA"));
+        // A user who may not read the status can still add an instance.
+        let status = nodes.query_document::<GroupStatus>(&["CFG", "STATUS", name]).await?;
         change.send(&words).await?;
+        if status.is_ok_and(|status| status.hides_users) {
+            change.tell(&format!("Warning: {}", unread_users_warning(name)));
+        }
         finish(change, &options.member, true).await
     })
 }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use cfgserver_maintenance::planned_work::{AccessConfig, AccessSetup, JoinTarget};
-use cfgserver_model::replies::QueryError;
+use cfgserver_model::replies::{QueryError, is_permission_error};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Address, InstanceConnectInfo};
 use futures_util::future::join;
@@ -82,7 +82,7 @@ pub(super) async fn hides_users(context: &dyn LeaderContext, login: InstanceConn
         .links()
         .ask(login, vec![request(["ACL", "LIST"])], QUERY_TIMEOUT)
         .await;
-    matches!(replies.as_deref(), Ok([Reply::Error(why)]) if why.starts_with("NOPERM"))
+    matches!(replies.as_deref(), Ok([reply]) if is_permission_error(reply))
 }
 
 /// Checks whether an instance can join. The outer error means that an instance could not be

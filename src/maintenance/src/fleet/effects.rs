@@ -11,7 +11,7 @@ use cfgserver_state::{Command, CommandOutcome, Entry, LEVEL, SettingSource, Stat
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::{rows, text};
-use super::{RefusalCode, clients, homes, joined, joining_instances, quorum, redis, regions, sentinels};
+use super::{RefusalCode, clients, homes, joined, joining_instances, quorum, redis, regions, sentinels, splits};
 
 /// Maximum number of names listed in one line. Many groups may override a value.
 const NAMED_MAX: usize = 2;
@@ -50,6 +50,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
     warn(draft, &after);
     sentinels::warn(draft, &after);
     joining_instances::warn(draft, &after);
+    splits::warn(draft, &after);
     regions::warn(draft, &after);
     homes::check(draft, &after);
     joined::plan(draft, &after);

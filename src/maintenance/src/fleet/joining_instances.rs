@@ -6,6 +6,7 @@ use cfgserver_model::text::count;
 use cfgserver_state::State;
 
 use super::plan::FleetPlanDraft;
+use crate::planned_work::unread_users_warning;
 
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const PRIORITY: &str = "replica-priority";
@@ -13,11 +14,15 @@ const PRIORITY: &str = "replica-priority";
 /// Adds warnings for joining instances that could not serve as primaries. `after` is the state with
 /// the whole change applied.
 pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
-    let (mut refusing, mut never) = (Vec::new(), Vec::new());
+    let (mut refusing, mut never, mut hiding_users) = (Vec::new(), Vec::new(), Vec::new());
     for (name, new) in &draft.change.members {
         let Some(group) = after.group_named(name.as_str()) else {
             continue;
         };
+        let access = (draft.input.data)(group).access;
+        if !new.joining.is_empty() && access.is_some_and(|access| access.denies_user_list) {
+            hiding_users.push(name.to_string());
+        }
         let stay = group.members.keys().filter(|address| !new.leaving.contains(address));
         let replicas = (stay.count() + new.joining.len()).saturating_sub(1) as u64;
         let wanted = after.desired_redis_settings(group);
@@ -33,6 +38,14 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
             }
         }
     }
+    draft.plan.mind.extend(match &hiding_users[..] {
+        [] => None,
+        [one] => Some(unread_users_warning(one)),
+        [first, rest @ ..] => {
+            let others = count(rest.len() as u64, "other group");
+            Some(unread_users_warning(&format!("{first} and {others}")))
+        }
+    });
     let mut mind = |addresses: &[Address], setting: &str, then: &str| {
         let what = match addresses {
             [] => return,

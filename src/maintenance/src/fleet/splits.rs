@@ -16,10 +16,10 @@ use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
 use cfgserver_protocol::{FleetGroup, FleetRequest};
-use cfgserver_state::State;
+use cfgserver_state::{State, kept_settings};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};
-use super::settings::{FileSettings, own_of};
+use super::settings::{FileSettings, own_of, text};
 use super::{RefusalCode, discard_options};
 use crate::planned_work::{JoinRequirements, WaitReason, check_members, group_wait_reason};
 
@@ -316,6 +316,27 @@ fn plan_group(
         };
         let splits = draft.change.splits.entry(split.pool.clone()).or_default();
         splits.insert(name.clone(), new);
+    }
+}
+
+/// Warns if a new half takes settings from its source group that the file does not give it. Later plans would report them as drift, and
+/// `--overwrite` would revert them. `after` is the state with the whole change applied.
+pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
+    for (half, split) in draft.change.splits.values().flatten() {
+        let Some(source) = after.group_named(split.from.as_str()) else {
+            continue;
+        };
+        let inherited = after.inherited(source);
+        let mut rows = kept_settings(source, &split.own);
+        // A file need not have passwords.
+        rows.retain(|row| !row.is_secret && text(row, &inherited) != text(row, &source.config));
+        if !rows.is_empty() {
+            let names = Vec::from_iter(rows.iter().map(|row| row.name)).join(", ");
+            draft.plan.mind.push(format!(
+                "{half} takes {names} from {}. Copy that to [groups.{half}], or later plans will report a difference.",
+                split.from
+            ));
+        }
     }
 }
 

@@ -9,7 +9,7 @@ mod rows;
 
 use std::net::{IpAddr, Ipv4Addr};
 
-pub use access::{AccessConfig, AccessSetup, JoinTarget};
+pub use access::{AccessConfig, AccessSetup, JoinTarget, unread_users_warning};
 use cfgserver_failover::planner::Order;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{

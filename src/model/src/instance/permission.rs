@@ -11,6 +11,8 @@ pub struct InstanceAccess {
     pub refused: Vec<RequiredCommand>,
     /// The instance's ACL users; `None` if they were not queried or may not be read.
     pub users: Option<InstanceUsers>,
+    /// Whether the users were queried, and the instance denied that.
+    pub denies_user_list: bool,
 }
 
 /// A Redis command that cfgserver needs on the instances.

@@ -50,6 +50,11 @@ pub trait Sightings: Send + Sync {
         BTreeMap::new()
     }
 
+    /// Whether the primary denied `ACL LIST` when this node last sent it.
+    fn hides_users(&self, _group: &Group) -> bool {
+        false
+    }
+
     /// Returns the latest snapshot of a Redis Cluster, or `None` before the first one.
     fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
         None

@@ -23,6 +23,11 @@ pub fn is_oom_error(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("OOM"))
 }
 
+/// Whether a reply says that the user's ACL rules forbid the command.
+pub fn is_permission_error(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("NOPERM"))
+}
+
 /// Whether an error text reports a missing or wrong password.
 pub(super) fn is_password_error(text: &str) -> bool {
     text.starts_with("NOAUTH") || text.starts_with("WRONGPASS")

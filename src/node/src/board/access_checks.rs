@@ -14,6 +14,8 @@ pub(super) struct AccessChecks {
     refused: BTreeMap<GroupId, BTreeMap<Address, (InstanceConnectInfo, Vec<RequiredCommand>)>>,
     /// The ACL users of each member. Members with identical users share one allocation.
     logins: BTreeMap<GroupId, BTreeMap<Address, Arc<InstanceUsers>>>,
+    /// The members that denied `ACL LIST` when it was last sent.
+    hiding_users: BTreeSet<(GroupId, Address)>,
 }
 
 /// Removes an entry, and its group if that was the last one. Returns whether there was one.
@@ -33,6 +35,8 @@ impl AccessChecks {
     /// changed.
     pub(super) fn put(&mut self, group: GroupId, login: InstanceConnectInfo, reception: InstanceAccess) -> bool {
         let address = login.address;
+        self.hiding_users
+            .extend(reception.denies_user_list.then_some((group, address)));
         let has_other_logins = self.put_logins(group, address, reception.users);
         if reception.refused.is_empty() {
             return remove(&mut self.refused, group, address) || has_other_logins;
@@ -48,6 +52,7 @@ impl AccessChecks {
         let Some(logins) = logins else {
             return remove(&mut self.logins, group, address);
         };
+        self.hiding_users.remove(&(group, address));
         let members = self.logins.entry(group).or_default();
         let is_same = members.get(&address).is_some_and(|known| **known == logins);
         if !is_same {
@@ -59,7 +64,12 @@ impl AccessChecks {
 
     /// Removes an instance's access check. Returns whether one was recorded.
     pub(super) fn forget(&mut self, group: GroupId, address: Address) -> bool {
+        self.hiding_users.remove(&(group, address));
         remove(&mut self.refused, group, address) | remove(&mut self.logins, group, address)
+    }
+
+    pub(super) fn hides_users(&self, group: &Group) -> bool {
+        self.hiding_users.contains(&(group.id, group.primary))
     }
 
     /// Returns the commands that each member denies, ignoring checks made with outdated

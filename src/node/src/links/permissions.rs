@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_model::replies::is_oom_error;
+use cfgserver_model::replies::{is_oom_error, is_permission_error};
 use cfgserver_model::{InstanceAccess, InstanceUsers, RequiredCommand};
 use cfgserver_redis::{InstanceTarget, Link, LinkError, RedisReply, request};
 
@@ -20,16 +20,16 @@ pub async fn check_access(
     limit: Duration,
 ) -> Result<Option<InstanceAccess>, LinkError> {
     let mut link = Link::connect(target, limit).await?;
-    let logins = match with_logins {
-        true => link
-            .call(&[request(["ACL", "LIST"])], limit)
-            .await?
-            .first()
-            .and_then(read_logins),
+    let listed = match with_logins {
+        true => link.call(&[request(["ACL", "LIST"])], limit).await?.pop(),
         false => None,
     };
     let refused = refused_commands(&mut link, limit).await?;
-    Ok(refused.map(|refused| InstanceAccess { refused, users: logins }))
+    Ok(refused.map(|refused| InstanceAccess {
+        refused,
+        users: listed.as_ref().and_then(read_logins),
+        denies_user_list: listed.as_ref().is_some_and(is_permission_error),
+    }))
 }
 
 async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec<RequiredCommand>>, LinkError> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::applies::{new_instances, plan_and_apply};
 use crate::moment::within;
-use crate::operate::design::SPLIT_POOL;
+use crate::operate::design::{CONFIRMING_REPLICAS, SPLIT_POOL};
 use crate::operate::fleet::Group;
 use crate::operate::run::Run;
 
@@ -55,6 +55,14 @@ fn write_servers(run: &mut Run) -> Option<(String, Group)> {
         options: String::new(),
     };
     run.fleet.file.add(&group);
+    // The new half keeps the protection, and the manual says to copy that to the file.
+    let protection = run.fleet.file.groups[&old]
+        .section
+        .settings
+        .get(CONFIRMING_REPLICAS)
+        .cloned();
+    let settings = &mut run.fleet.file.groups.get_mut(&group.name)?.section.settings;
+    settings.extend(protection.map(|value| (CONFIRMING_REPLICAS.to_owned(), value)));
     run.say(format!("{old} parts with half of its keys: {}", group.name));
     Some((old, group))
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use cfgserver_model::replies::setting_value;
+use cfgserver_model::replies::{is_permission_error, setting_value};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Group, GroupConfig, OrderBy, Password};
 
@@ -20,6 +20,14 @@ const UNCOMPARED_RULE: &str = "sanitize-payload";
 /// The rule implied before Redis 6.2, which has no channel rules and lets every user use all
 /// channels.
 const ALL_CHANNELS: &str = "&*";
+
+/// Returns the warning for instances that join `groups`, whose primaries do not list their ACL users.
+pub fn unread_users_warning(groups: &str) -> String {
+    format!(
+        "cfgserver was last denied the ACL users of {groups}, so new instances may lack them and refuse clients. Grant {USER_RIGHTS} \
+         to its user on all instances, or create the users on the new ones."
+    )
+}
 
 /// The group or Redis Cluster shard that an instance joins.
 #[derive(Clone, Copy)]
@@ -67,6 +75,8 @@ pub struct AccessConfig {
     pub replica_password: Option<Password>,
     /// The rules of each user, as listed by `ACL LIST`.
     pub users: Option<BTreeMap<String, String>>,
+    /// Whether the nodes' user lacks the permission for `ACL LIST`.
+    pub denies_user_list: bool,
     /// Whether users are stored in a separate file (`aclfile`).
     pub has_user_file: bool,
     /// `tls-port`; 0 for none.
@@ -143,6 +153,7 @@ impl AccessConfig {
             replica_user: text(1),
             replica_password: text(2).map(Password::from),
             users: replies.get(6).and_then(users),
+            denies_user_list: replies.get(6).is_some_and(is_permission_error),
             has_user_file: text(3).is_some_and(|file| !file.is_empty()),
             tls_port: of_tls(4).map(|port| port.parse().unwrap_or(0)),
             replicates_by_tls: of_tls(5).map(|value| value == "yes"),
