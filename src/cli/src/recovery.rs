@@ -132,7 +132,7 @@ pub(crate) fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId,
     };
     say(&format!(
         "{described}\nRestored to {}. Start the node with --data-dir {} --node-id {id}; it is a single-node cluster, and \
-         maintenance is paused.\n{}{protection}\nNever restart a node of the old cluster with its old data.\n{of_root}",
+         maintenance is paused.\nIf its configuration has peers or advertise, they must give node {id} the address of this host.\n{}{protection}\nNever restart a node of the old cluster with its old data.\n{of_root}",
         dir.display(),
         shell::path(dir),
         quorum_warning(&quorums)

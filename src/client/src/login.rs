@@ -120,8 +120,8 @@ impl ClientCredentials {
                 || kind.requires_auth() && refusal.to_lowercase().contains("protected") =>
             {
                 format!(
-                    "from another host, this needs a user. Run it on a node's own host without naming a node, or use the client.toml of \
-                     cfgserver init. Or create a user there with cfgserver user add, and pass {} and {option}",
+                    "from another host, this needs a user. Run it on that node's own host without naming a node, or use the client.toml of \
+                     cfgserver init. Or create a user there with the subcommand \"user add\", and pass {} and {option}",
                     option.replace("password-file", "user")
                 )
             }
