@@ -121,7 +121,7 @@ impl ClientCredentials {
             {
                 format!(
                     "from another host, this needs a user. Run it on that node's own host without naming a node, or use the client.toml of \
-                     cfgserver init. Or create a user there with the subcommand \"user add\", and pass {} and {option}",
+                     cfgserver init. Or create a user there with cfgserver user add NAME --role admin, and pass {} and {option}",
                     option.replace("password-file", "user")
                 )
             }
