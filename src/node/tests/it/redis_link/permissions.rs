@@ -31,7 +31,7 @@ fn sent(source: &str) -> BTreeSet<String> {
             .split(',')
             .map(|word| word.trim().trim_matches('"'));
         let (command, next) = (words.next().filter(|word| is_command(word))?, words.next());
-        let has_parts = matches!(command, "CLIENT" | "CONFIG" | "PUBSUB" | "SCRIPT");
+        let has_parts = matches!(command, "ACL" | "CLIENT" | "CONFIG" | "PUBSUB" | "SCRIPT");
         let part = next
             .filter(|_| has_parts)
             .map_or_else(String::new, |part| format!("|{part}"));
@@ -57,7 +57,7 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     // Without the two for times to live, it is not known which lost keys had expired.
     // Groups do not need +cluster.
     for option in [
-        "+acl",
+        "+acl|save",
         "+cluster",
         "+hpttl",
         "+pttl",
@@ -73,7 +73,7 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     // No transaction may have it, so it cannot be tried. Whoever looks at what a failover has lost reads that it is missing.
     let untried = ["+psync".to_owned()];
     let tried = RequiredCommand::PROBED.map(|one| format!("+{}", one.command.replace(' ', "|").to_ascii_lowercase()));
-    let always = ["+ping", "+info", "+multi", "+exec"].map(str::to_owned);
+    let always = ["+ping", "+info", "+multi", "+exec", "+acl|list"].map(str::to_owned);
     assert_eq!(
         BTreeSet::from_iter(tried.into_iter().chain(always).chain(untried)),
         documented
