@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cfgserver_test_support::{FAILOVER, Lab, SOON, holds_for, wait_for, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, Redis, SOON, holds_for, wait_for, wait_until};
 
 use super::regions::{BJ, NJ, Regions};
 
@@ -134,6 +134,50 @@ fn writes_that_only_a_keeper_has_after_a_power_cut_reach_both_regions() {
         assert_eq!(["login", "sum"].map(|key| regions.get(side, key)), ["", sum]);
     }
     regions.expect(&["lost"], 0, "No lost writes");
+}
+
+/// These writes should be delivered or saved too. But a replica that is promoted straight from its snapshot has no backlog, and Redis
+/// discards both replication ids when it creates one. If that precedes the relay's start, the new primary looks as if it had
+/// restarted from an append-only file, and the keeper's history is not read.
+#[test]
+fn expected_failure_writes_that_only_a_keeper_has_are_lost_if_a_restarted_replica_is_promoted() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 2);
+    let short_wait = [
+        "SENTINEL",
+        "SET",
+        "carts-bj-s1",
+        "accept-loss-after-milliseconds",
+        "1000",
+    ];
+    assert!(regions.node.call(&short_wait).is_ok());
+    regions.wait_running();
+    regions.wait_equal();
+    let primary = regions.primary(BJ).port;
+    wait_until("the replica is in sync", FAILOVER, || {
+        regions.instances[BJ][1].follows(primary)
+    });
+    assert!(regions.instances[BJ][1].call(&["SAVE"]).is_ok());
+    regions.cut();
+    write_last(&regions, BJ, "stranded");
+    regions.keepers[BJ].kill();
+    regions.instances[BJ].iter_mut().for_each(Redis::kill);
+    regions.instances[BJ][1].restart();
+    regions.node.thaw();
+    regions.wait_for_failover(BJ);
+    regions.instances[BJ][1].restart();
+    wait_until("the former primary has made Redis create a backlog", FAILOVER, || {
+        regions.primary(BJ).info("repl_backlog_active") == "1"
+    });
+    regions.keepers[BJ].restart();
+    regions.wait_running();
+    regions.wait_equal();
+    let found = [BJ, NJ].map(|side| regions.get(side, "last"));
+    assert_eq!(found, ["", ""], "this no longer fails");
+    let row = regions.row();
+    let files = row["lost"].as_array().into_iter().flatten();
+    let mut saved = files.map(|lost| std::fs::read_to_string(lost["file"].as_str().unwrap()).unwrap());
+    assert!(!saved.any(|text| text.contains("stranded")), "{row}");
 }
 
 #[test]
