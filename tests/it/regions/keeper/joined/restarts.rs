@@ -170,7 +170,14 @@ fn expected_failure_writes_that_only_a_keeper_has_are_lost_if_a_restarted_replic
         regions.primary(BJ).info("repl_backlog_active") == "1"
     });
     regions.keepers[BJ].restart();
-    regions.wait_running();
+    // If a batch has crossed since the snapshot, an operator must choose the region to keep.
+    regions.call(BJ, &["SET", "resumed", "yes"]);
+    wait_until("replication resumes", FAILOVER, || {
+        if regions.run(&["joined", "carts"]).1.contains("--fill") {
+            regions.run(&["joined", "carts", "--fill", "carts-nj", "--yes"]);
+        }
+        regions.get(NJ, "resumed") == "yes"
+    });
     regions.wait_equal();
     let found = [BJ, NJ].map(|side| regions.get(side, "last"));
     assert_eq!(found, ["", ""], "this no longer fails");
