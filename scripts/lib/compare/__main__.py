@@ -9,15 +9,20 @@ import signal
 import sys
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
+import defaults.report
+import defaults.runner
 import emptied
+import enclosure
 import measures
 import partitions.report
 import partitions.runner
 import proxied
 import table
+from defaults.faults import FAULTS
 from partitions.layouts import LAYOUTS, SOAK_LAYOUTS
 from partitions.run import SIDES, Run, Soak
 from proxies import KINDS
@@ -26,6 +31,8 @@ from servers.processes import Redis, say
 from servers.resp import Closed
 from stories import report, runner
 from stories.catalog import STORIES
+from stories.deployment import DOWN_AFTER_MS
+from stories.planes import INIT_DOWN_AFTER_MS, Earlier, InitCluster, PlainSentinel
 
 PAIRED = {"killed": measures.killed, "hung": measures.hung, "planned": measures.planned, "many": measures.many}
 OWN = {"leader_killed": measures.leader_killed, "leader_and_primary": measures.leader_and_primary}
@@ -34,7 +41,7 @@ OWN = {"leader_killed": measures.leader_killed, "leader_and_primary": measures.l
 def arguments():
     parser = argparse.ArgumentParser(prog="scripts/compare", description=__doc__)
     parser.add_argument("--runs", type=int, default=None,
-                        help="number of runs of each measurement (default 10, with --proxies and --emptied 5)")
+                        help="number of runs of each measurement (default 10; with --defaults, --proxies and --emptied 5)")
     parser.add_argument("--many-runs", type=int, default=None,
                         help="number of runs with 50 groups at once (default: runs / 3)")
     parser.add_argument("--only", choices=["redis-sentinel", "cfgserver"], help="measure one of the two")
@@ -42,6 +49,13 @@ def arguments():
                         help="run only this measurement (repeatable)")
     parser.add_argument("--minutes", type=float, default=45, help="give up after this long, not counting --random (default 45)")
     parser.add_argument("--raw", default=None, help="file for the raw numbers (default: target/compare/<time>.json)")
+    parser.add_argument("--defaults", nargs="*", choices=FAULTS, metavar="FAULT",
+                        help="measure seconds without writes instead, with no setting on either side: a cluster from `cfgserver init`, "
+                             "and Sentinels with only `sentinel monitor`. Exits with 1 if a run of cfgserver misses its target, or ends "
+                             "with an unhealthy group. Takes about 5 minutes, and needs root and nftables. The faults (default: all) "
+                             f"and their targets: {', '.join(f'{fault.name} ({fault.target_s:g} s)' for fault in FAULTS.values())}. "
+                             "With --stories: run the stories on a cluster from `cfgserver init` without settings, and give Sentinel "
+                             f"the same down-after, {INIT_DOWN_AFTER_MS} ms; otherwise both get {DOWN_AFTER_MS} ms")
     parser.add_argument("--proxies", action="store_true", help="measure outages for clients of a proxy instead")
     parser.add_argument("--emptied", action="store_true",
                         help="measure instead whether data survives when a primary restarts without it")
@@ -60,9 +74,14 @@ def arguments():
                              f"(default layouts: {', '.join(SOAK_LAYOUTS)})")
     parser.add_argument("--seed", type=int, metavar="N",
                         help="with --random: repeat the faults of an earlier run, though not their exact timing (default: a new seed)")
-    parser.add_argument("--jobs", type=int, metavar="N", help="number of concurrent runs of --stories (default 3) or --partitions (default 4)")
-    parser.add_argument("--baseline", type=baseline, default={}, metavar="FILE",
-                        help="with --stories: take Sentinel's outcomes from the raw numbers of an earlier run")
+    parser.add_argument("--jobs", type=int, metavar="N",
+                        help="number of concurrent runs of --stories (default 3), --partitions (default 4) or --defaults (default 10)")
+    parser.add_argument("--earlier", metavar="FILE",
+                        help="with --stories: also run them with this cfgserver, such as the last release, and exit with 1 if one ends "
+                             "worse than with it. It gets the same settings as Sentinel")
+    parser.add_argument("--baseline", type=baseline, metavar="FILE",
+                        help="with --stories: take Sentinel's outcomes from the raw numbers of an earlier run, and those of its "
+                             "--earlier program unless one is given")
     parser.add_argument("--redis", metavar="FILE", help="the redis-server to monitor (default: the one in PATH)")
     for kind in KINDS:
         parser.add_argument(f"--{kind.name}", metavar="FILE", help=f"binary of the proxy {kind.name}")
@@ -72,6 +91,19 @@ def arguments():
         parser.error("--proxies needs the binary of one: " + " or ".join(f"--{kind.name} FILE" for kind in KINDS))
     if given.jobs is not None and given.jobs < 1:
         parser.error("--jobs must be at least 1")
+    if given.runs is not None and given.runs < 1:
+        parser.error("--runs must be at least 1")
+    if given.earlier and (given.stories is None or not os.access(given.earlier, os.X_OK)):
+        parser.error("--earlier needs --stories and an executable file")
+    if given.baseline and given.baseline.defaults != (given.defaults is not None):
+        parser.error(f"--baseline has other timings: it was measured {'with' if given.baseline.defaults else 'without'} --defaults")
+    if given.defaults is not None:
+        if given.partitions is not None or given.emptied or given.proxies or given.measure:
+            parser.error("--defaults cannot be combined with --partitions, --emptied, --proxies or --measure")
+        if given.stories is not None and given.defaults:
+            parser.error("--defaults takes no faults with --stories")
+        if given.stories is None and (missing := enclosure.missing_requirements()):
+            parser.error(f"--defaults needs {', '.join(missing)}")
     if given.seed is not None and given.random is None:
         parser.error("--seed needs --random")
     if given.random is not None and (given.partitions is None or given.random < 1 or given.only == Sentinel.name):
@@ -79,7 +111,7 @@ def arguments():
     if given.partitions is not None:
         if given.stories is not None or given.emptied or given.proxies:
             parser.error("--partitions cannot be combined with --stories, --emptied or --proxies")
-        if missing := partitions.runner.missing_requirements():
+        if missing := enclosure.missing_requirements():
             parser.error(f"--partitions needs {', '.join(missing)}")
     return given
 
@@ -95,9 +127,12 @@ def interrupted(*_):
 def main():
     given = arguments()
     Cfgserver.binary = given.binary
+    if given.earlier:
+        Earlier.binary = os.path.abspath(given.earlier)
     if given.redis:
         Redis.program = os.path.abspath(given.redis)
-    planes = [plane for plane in [Sentinel, Cfgserver] if given.only in (None, plane.name)]
+    systems = [Sentinel, Cfgserver] if given.defaults is None else [PlainSentinel, InitCluster]
+    planes = [plane for plane in systems if given.only in (None, plane.name)]
     raw = given.raw or time.strftime("target/compare/%Y%m%d-%H%M%S.json")
     os.makedirs(os.path.dirname(raw) or ".", exist_ok=True)
 
@@ -108,6 +143,8 @@ def main():
     try:
         if given.stories is not None:
             run_stories(given, planes, Path(raw).with_suffix(".logs"), results, failed)
+        elif given.defaults is not None:
+            run_defaults(given, planes, Path(raw).with_suffix(".logs"), results, failed)
         elif given.partitions is not None:
             run_partitions(given, planes, Path(raw).with_suffix(".logs"), results, failed)
         elif given.emptied:
@@ -120,11 +157,14 @@ def main():
         failed.append(str(error))
     finally:
         with open(raw, "w", encoding="utf-8") as file:
-            facts = {"machine": platform.platform(), "cpus": os.cpu_count(), "runs": given.runs, "results": results}
+            facts = {"machine": platform.platform(), "cpus": os.cpu_count(), "runs": given.runs, "defaults": given.defaults is not None,
+                     "results": results}
             json.dump(facts, file, indent=1)
     page = report if given.stories is not None else emptied if given.emptied else proxied if given.proxies else table
     if given.partitions is not None:
         page = partitions.report
+    elif given.defaults is not None and given.stories is None:
+        page = defaults.report
     text, reached = page.lines(results)
     print()
     print("\n".join(text))
@@ -150,12 +190,24 @@ def cases(given):
 def run_stories(given: argparse.Namespace, planes: list[runner.PlaneType], logs: Path, results: runner.Results, failed: list[str]) -> None:
     """Runs the selected stories, and keeps the logs of all processes."""
     results.update((name, {}) for name in given.stories or STORIES)
-    for name, outcome in given.baseline.items():
-        if name in results:
-            results[name][Sentinel.name] = outcome
+    if given.baseline:
+        reused = [Sentinel.name] if given.earlier else [Sentinel.name, Earlier.name]
+        for name, outcomes in results.items():
+            outcomes.update((plane, outcome) for plane, outcome in given.baseline.results.get(name, {}).items() if plane in reused)
+    if given.earlier:
+        planes = [*planes, Earlier]
     say(f"logs: {logs}")
     runs = [(STORIES[name], plane) for name, outcomes in results.items() for plane in planes if plane.name not in outcomes]
-    runner.run_all(runs, given.jobs or 3, logs, results, failed)
+    down_after_ms = DOWN_AFTER_MS if given.defaults is None else INIT_DOWN_AFTER_MS
+    runner.run_all(runs, down_after_ms, given.jobs or 3, logs, results, failed)
+
+
+def run_defaults(given: argparse.Namespace, planes: list[runner.PlaneType], logs: Path, results: defaults.runner.Results,
+                 failed: list[str]) -> None:
+    """Injects the selected faults into groups without settings, and keeps the logs of all processes."""
+    say(f"logs: {logs}")
+    runs = defaults.runner.plan(list(dict.fromkeys(given.defaults or FAULTS)), planes, given.runs or 5)
+    defaults.runner.run_all(runs, given.jobs or 10, logs, results, failed)
 
 
 def run_partitions(given: argparse.Namespace, planes: list[runner.PlaneType], logs: Path, results: partitions.runner.Results,
@@ -169,15 +221,21 @@ def run_partitions(given: argparse.Namespace, planes: list[runner.PlaneType], lo
         soak = Soak(given.random, random.randrange(1_000_000) if given.seed is None else given.seed)
         say(f"seed: {soak.seed}")
     say(f"logs: {logs}")
-    runs = [Run(LAYOUTS[name], side, soak, Cfgserver.binary, Redis.program) for name in dict.fromkeys(layouts) for side in sides]
+    runs = [Run(LAYOUTS[name], side, soak) for name in dict.fromkeys(layouts) for side in sides]
     partitions.runner.run_all(runs, given.jobs or 4, logs, results, failed)
 
 
-def baseline(path: str) -> dict[str, dict[str, object]]:
-    """Reads Sentinel's outcome of each story from the raw numbers of an earlier run."""
+class Baseline(NamedTuple):
+    results: runner.Results
+    defaults: bool
+    """The stories ran with --defaults."""
+
+
+def baseline(path: str) -> Baseline:
+    """Reads the outcomes of each story from the raw numbers of an earlier run."""
     try:
-        results = json.loads(Path(path).read_text(encoding="utf-8"))["results"]
-        return {name: outcomes[Sentinel.name] for name, outcomes in results.items() if Sentinel.name in outcomes}
+        facts = json.loads(Path(path).read_text(encoding="utf-8"))
+        return Baseline({name: dict(outcomes) for name, outcomes in facts["results"].items()}, facts.get("defaults", False))
     except (OSError, ValueError, KeyError, AttributeError, TypeError) as error:
         raise argparse.ArgumentTypeError(f"cannot read the results of stories from {path}: {error}") from error
 

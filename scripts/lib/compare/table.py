@@ -1,6 +1,7 @@
 """Prints the measured figures with their upper bounds."""
 
 import statistics
+from collections.abc import Sequence
 
 
 class Row:
@@ -21,11 +22,11 @@ ROWS = [
 ]
 
 
-def shown(numbers):
+def shown(numbers: Sequence[float] | None, decimals: int = 0) -> str:
     if not numbers:
         return "-"
     middle, low, high = statistics.median(numbers), min(numbers), max(numbers)
-    return f"{middle:.0f} ({low:.0f}-{high:.0f})"
+    return f"{middle:.{decimals}f} ({low:.{decimals}f}-{high:.{decimals}f})"
 
 
 def lines(results):

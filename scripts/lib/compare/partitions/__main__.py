@@ -1,17 +1,13 @@
-"""Carries out one run, in the namespaces that the runner has made. Reads the pickled `Run`, and prints its outcome as JSON."""
+"""Carries out one run, in the namespaces that the runner has made."""
 
-import json
-import os
-import pickle
-import sys
-from dataclasses import asdict
 from pathlib import Path
 
+from enclosure import run_enclosed
 from partitions.deployment import PartitionedDeployment
 from partitions.faults import Faults, inject_randomly, partition_once
 from partitions.run import Outcome, Run
 from servers.planes import Cfgserver
-from servers.processes import Redis, Workspace
+from servers.processes import Workspace
 from stories.deployment import GROUP, NotRecovered
 
 
@@ -34,15 +30,5 @@ def carry_out(run: Run, workspace: Workspace) -> Outcome:
     return outcome
 
 
-def main() -> None:
-    # Outside of its own namespaces, a run would change the routes and the firewall of the machine.
-    if os.getpid() != 1:
-        sys.exit("use scripts/compare --partitions")
-    run: Run = pickle.load(sys.stdin.buffer)
-    Cfgserver.binary, Redis.program = run.cfgserver_program, run.redis_program
-    with Workspace(keep_folder=True) as workspace:
-        print(json.dumps(asdict(carry_out(run, workspace))))
-
-
 if __name__ == "__main__":
-    main()
+    run_enclosed("partitions", carry_out)

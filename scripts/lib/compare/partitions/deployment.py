@@ -10,7 +10,6 @@ from partitions.ledger import Ledger, Span, Write
 from partitions.network import Network
 from partitions.run import Outcome, Run
 from servers.processes import Workspace
-from servers.resp import Connection
 from stories.client import Client, look_up
 from stories.deployment import DOWN_AFTER_MS, FAILOVER_TIMEOUT_MS, GROUP, WARM_UP_S, Deployment, Members, time_of_day
 from stories.instance import AOF, Instance
@@ -37,9 +36,7 @@ class PartitionedDeployment(Deployment):
             self._add_instance(f"replicaof {primary.host.address} {primary.port}")
         members = Members(GROUP, primary, self.instances[1:])
         self.plane.start()
-        self.expect("the initial sync", lambda: all(replica.replicates_from(primary) for replica in members.replicas))
-        self.plane.monitor(members, self._settings())
-        self.plane.wait_healthy([members])
+        self.monitor(members, self._settings())
         writers = self._start_clients()
         self.expect("the first writes", lambda: all(client.acknowledged_at for client in writers))
         self.expect("a confirmed write", lambda: any(write.confirmed for write in self.ledger.writes))
@@ -72,11 +69,8 @@ class PartitionedDeployment(Deployment):
 
     def published_primary(self) -> Instance | None:
         """The primary that all running nodes name."""
-        ports = {look_up([port], GROUP, self._connect) for port in self.plane.alive()}
+        ports = {look_up([port], GROUP, self.connect) for port in self.plane.alive()}
         return next((instance for instance in self.instances if {instance.port} == ports), None)
-
-    def _connect(self, port: int, timeout_s: float) -> Connection:
-        return Connection(port, timeout_s, self.servers[port].address)
 
     def last_writable(self) -> Instance:
         """The instance that acknowledged the latest write."""

@@ -34,8 +34,6 @@ class Run:
     side: Side
     soak: Soak | None
     """Random faults replace the partition of the layout."""
-    cfgserver_program: str | None
-    redis_program: str
 
     def __str__(self) -> str:
         return f"{self.layout.name} with {self.side.name}"

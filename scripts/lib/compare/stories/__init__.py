@@ -2,6 +2,7 @@
 
     catalog      the stories, written as steps on a deployment
     deployment   three nodes, one group (instance) and an application (client, workloads)
+    planes       a cluster from `cfgserver init`, and other variants of the two systems
     outcome      the result of one run
     verdict      compares the two outcomes of a story
     runner       runs stories concurrently

@@ -1,18 +1,17 @@
 """The stories. After the last step, the group gets time to recover, and the outcome is recorded.
 
-A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/operations/failover.md supports."""
+A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/operations/failover.md supports.
+Down-after differs between comparisons, so a step that depends on it waits with `outlast_down_after`."""
 
-from stories.deployment import Deployment
+from stories.deployment import INFO_PERIOD_S, RESTART_DELAY_S, Deployment
 from stories.instance import AOF, NO_PERSISTENCE
 from stories.story import STORIES, story
 from stories.verdict import TradeOff
-from stories.workloads import Batches, EmptyQueue, FullCache, RateLimits
+from stories.workloads import Batches, Documents, EmptyQueue, FullCache, RateLimits
 
 __all__ = ["STORIES"]
 
 CACHE = (*NO_PERSISTENCE, *FullCache.CONFIG)
-# Both systems read INFO every ten seconds, so they have seen a change after this time.
-INFO_PERIOD_S = 11
 
 
 # --- crashes and planned work ---
@@ -41,11 +40,12 @@ def five_crashes(d: Deployment) -> None:
 
 @story()
 def crash_while_nodes_are_down(d: Deployment) -> None:
-    """The primary dies while no node runs; the nodes start 25 s later."""
+    """The primary dies while no node runs; the nodes start after ten times down-after, and 5 s more."""
     primary, _ = d.start()
     d.kill_nodes()
     primary.kill()
-    d.sleep(25)
+    # Sentinel promotes no replica whose link has been down for ten times down-after.
+    d.outlast_down_after(by_s=5, times=10)
     d.start_nodes()
 
 
@@ -66,10 +66,10 @@ def switchover(d: Deployment) -> None:
 
 @story()
 def rolling_restart(d: Deployment) -> None:
-    """Three instances with AOF are stopped for 5 s, one after the other."""
+    """Three instances with AOF are stopped for 3 s longer than down-after, one after the other."""
     for instance in d.start(3, AOF):
         instance.shut_down()
-        d.sleep(5)
+        d.outlast_down_after(by_s=3)
         instance.start()
         d.await_recovery()
 
@@ -93,6 +93,18 @@ def restart_from_old_snapshot(d: Deployment) -> None:
     d.sleep(5)
     primary.kill()
     primary.start()
+
+
+@story()
+def restart_with_slow_load(d: Deployment) -> None:
+    """The primary is killed and restarted at once, and loads a snapshot that is 5 s old for 35 s."""
+    primary, *_ = d.start(3, workload=Documents())
+    primary.call("SAVE")
+    d.sleep(5)
+    primary.kill()
+    d.sleep(RESTART_DELAY_S)
+    d.start_with_slow_load(primary)
+    d.sleep(INFO_PERIOD_S)
 
 
 @story()
@@ -235,7 +247,7 @@ def reused_replica_address(d: Deployment) -> None:
     """Another application's server starts at the address of a dead replica and gets 500 keys, which count as writes."""
     _, replica, _ = d.start(3)
     replica.kill()
-    d.sleep(3)
+    d.outlast_down_after()
     d.reuse_address(replica, 500)
     d.sleep(2 * INFO_PERIOD_S)
 
@@ -288,7 +300,7 @@ def power_cut_with_aof(d: Deployment) -> None:
     instances = d.start(3, AOF)
     for instance in instances:
         instance.kill()
-    d.sleep(3)
+    d.outlast_down_after()
     for replica in instances[1:]:
         replica.start()
 
@@ -301,7 +313,7 @@ def power_cut_without_persistence(d: Deployment) -> None:
         instance.kill()
         instance.erase_disk()
     d.workload.write_off()
-    d.sleep(3)
+    d.outlast_down_after()
     for replica in instances[1:]:
         replica.start()
 
@@ -346,5 +358,5 @@ def operator_promotes_last_copy(d: Deployment) -> None:
     d.await_recovery()
     second.kill()
     first.start()
-    d.sleep(3)
+    d.outlast_down_after()
     d.force_failover(first)

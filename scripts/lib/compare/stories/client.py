@@ -57,9 +57,13 @@ class Client:
     def is_served(self) -> bool:
         return bool(self.acknowledged_at) and time.monotonic() - self.acknowledged_at[-1] < GAP_S
 
-    def downtime_s(self) -> float:
+    def gaps_s(self, since: float = 0) -> list[float]:
+        """The times between acknowledged requests, and since the last one. Leaves out those that ended before `since`."""
         times = [*self.acknowledged_at, time.monotonic()]
-        return sum(late - early for early, late in itertools.pairwise(times) if late - early > GAP_S)
+        return [late - early for early, late in itertools.pairwise(times) if late >= since]
+
+    def downtime_s(self) -> float:
+        return sum(gap for gap in self.gaps_s() if gap > GAP_S)
 
     def stop(self) -> None:
         self.stopping.set()

@@ -8,16 +8,24 @@ from pathlib import Path
 from typing import NamedTuple
 
 from servers.planes import Cfgserver, Sentinel
-from servers.processes import Workspace, poll, wait_until
+from servers.processes import Host, Workspace, poll, wait_until
+from servers.resp import Connection
 from stories.client import Client, Command, look_up
 from stories.instance import RDB, Instance
 from stories.outcome import Outcome, Topology
-from stories.workloads import Records, Workload
+from stories.planes import InitCluster
+from stories.workloads import Documents, Records, Workload
 
 GROUP = "app"
 DOWN_AFTER_MS = 2000
 FAILOVER_TIMEOUT_MS = 10_000
 WARM_UP_S = 3
+# Both systems read INFO every ten seconds, so they have seen a change after this time.
+INFO_PERIOD_S = 11
+# The pause of systemd before it restarts a service, which Debian's unit for Redis does not change.
+RESTART_DELAY_S = 0.1
+# About what a snapshot of 2 GiB takes.
+SLOW_LOAD_S = 35
 # Time to recover from a fault. Sentinel needs two failover timeouts to repeat a split election.
 RECOVERY_S = 40
 # A group has recovered when it has been healthy for this long.
@@ -48,8 +56,9 @@ def time_of_day(monotonic_s: float) -> str:
 
 
 class Deployment:
-    def __init__(self, workspace: Workspace, plane: Sentinel | Cfgserver, cancelled: threading.Event) -> None:
+    def __init__(self, workspace: Workspace, plane: Sentinel | Cfgserver, cancelled: threading.Event, down_after_ms: int = DOWN_AFTER_MS) -> None:
         self.workspace, self.plane, self.cancelled = workspace, plane, cancelled
+        self.down_after_ms = down_after_ms
         self.instances: list[Instance] = []
         self.clients: list[Client] = []
         self.workload: Workload = Records()
@@ -57,8 +66,8 @@ class Deployment:
         self.unrelated: dict[Instance, int] = {}
 
     def start(self, instances: int = 2, config: Sequence[str] = RDB, workload: Workload | None = None, static_config: bool = False,
-              down_after_ms: int = DOWN_AFTER_MS) -> list[Instance]:
-        """Starts everything. Returns the instances, the primary first."""
+              down_after_ms: int | None = None) -> list[Instance]:
+        """Starts everything. Returns the instances, the primary first. `down_after_ms` is for a story about a timing of its own."""
         self.workload = workload or self.workload
         primary = Instance(self.workspace, config, static_config)
         self.instances.append(primary)
@@ -67,14 +76,27 @@ class Deployment:
             self.instances.append(Instance(self.workspace, [*config, f"replicaof 127.0.0.1 {primary.port}"], static_config))
         members = Members(GROUP, primary, self.instances[1:])
         self.plane.start()
-        self.expect("the initial sync", lambda: all(replica.replicates_from(primary) for replica in members.replicas))
-        self.plane.monitor(members, ("down-after-milliseconds", down_after_ms, "failover-timeout", FAILOVER_TIMEOUT_MS))
-        self.plane.wait_healthy([members])
+        self.monitor(members, self._timings(down_after_ms))
+        self.down_after_ms = down_after_ms or self.down_after_ms
         self.clients = self.workload.start(lambda: look_up(self.plane.ports, GROUP))
         wait_until("the first write", 10, self.clients[0].is_served)
         self.sleep(WARM_UP_S)
         self.note("the group is healthy")
         return list(self.instances)
+
+    def _timings(self, own_down_after_ms: int | None) -> list[object]:
+        if not isinstance(self.plane, InitCluster):
+            return ["down-after-milliseconds", own_down_after_ms or self.down_after_ms, "failover-timeout", FAILOVER_TIMEOUT_MS]
+        if own_down_after_ms is None:
+            return []
+        # Otherwise a stopped primary would be replaced before the story's down-after has passed.
+        return ["down-after-milliseconds", own_down_after_ms, "refused-after-milliseconds", 0]
+
+    def monitor(self, members: Members, settings: Sequence[object]) -> None:
+        """Adds the group when its replicas are in sync, and waits until every node sees it healthy."""
+        self.expect("the initial sync", lambda: all(replica.replicates_from(members.primary) for replica in members.replicas))
+        self.plane.monitor(members, settings)
+        self.plane.wait_healthy([members])
 
     def close(self) -> None:
         for instance in self.instances:
@@ -84,8 +106,15 @@ class Deployment:
 
     # --- observations ---
 
+    def host_of(self, port: int) -> Host:
+        """The host of the node or instance with this port."""
+        return self.plane.hosts.get(port) or next(instance.host for instance in self.instances if instance.port == port)
+
+    def connect(self, port: int, timeout_s: float) -> Connection:
+        return Connection(port, timeout_s, self.host_of(port).address)
+
     def published_primary(self) -> Instance | None:
-        port = look_up(self.plane.ports, GROUP)
+        port = look_up(self.plane.ports, GROUP, self.connect)
         return next((instance for instance in self.instances if instance.port == port), None)
 
     def topology(self) -> Topology:
@@ -113,19 +142,27 @@ class Deployment:
         with Path(self.workspace.folder, STORY_LOG).open("a", encoding="utf-8") as log:
             print(time_of_day(time.monotonic()), text, file=log)
 
+    def note_status(self) -> None:
+        if isinstance(self.plane, Cfgserver):
+            self.note(f"cfgserver status\n{self.plane.command('status', GROUP).stdout}")
+
     # --- waiting ---
 
     def sleep(self, seconds: float) -> None:
         if self.cancelled.wait(seconds):
             raise Cancelled
 
+    def outlast_down_after(self, by_s: float = 1, times: int = 1) -> None:
+        """Sleeps longer than a multiple of down-after, for a step that must come after the nodes' verdict."""
+        self.sleep(times * self.down_after_ms / 1000 + by_s)
+
     def poll(self, condition: Callable[[], bool], seconds: float) -> bool:
         return poll(seconds, condition, POLL_S, self.sleep)
 
-    def expect(self, what: str, condition: Callable[[], bool]) -> None:
+    def expect(self, what: str, condition: Callable[[], bool], seconds: float = 30) -> None:
         """Waits for something that does not depend on the nodes. Without it the story cannot be staged."""
-        if not self.poll(condition, 30):
-            raise TimeoutError(f"not within 30 s: {what}")
+        if not self.poll(condition, seconds):
+            raise TimeoutError(f"not within {seconds} s: {what}")
 
     def await_recovery(self) -> Topology:
         """Waits until the group is healthy and stays so."""
@@ -167,6 +204,18 @@ class Deployment:
     def force_failover(self, to: Instance) -> None:
         """Acts as an operator who accepts the loss of data, and repeats the command until it has worked."""
         self.poll(lambda: self.published_primary() is to or self.plane.force_failover(GROUP, to.port), RECOVERY_S)
+
+    def start_with_slow_load(self, instance: Instance) -> None:
+        """Starts an instance that has the `Documents` on its disk, and returns when it has loaded them."""
+        started_at = time.monotonic()
+        instance.start_loading(SLOW_LOAD_S / Documents.KEYS)
+        self.expect(f"redis {instance.port} has loaded", lambda: instance.info("persistence").get("loading") == "0", 2 * SLOW_LOAD_S)
+        load_s = time.monotonic() - started_at
+        if load_s < 0.9 * SLOW_LOAD_S:
+            raise RuntimeError(f"redis {instance.port} loaded for only {load_s:.1f} s")
+        self.note(f"redis {instance.port} has loaded for {load_s:.1f} s")
+        # A full resync would take as long again, and only delay the end of the run. The nodes may close this connection at any time.
+        self.expect("the end of the load delay", lambda: instance.try_call("CONFIG", "SET", "key-load-delay", 0) == "OK")
 
     def kill_nodes(self) -> None:
         self.plane.close()

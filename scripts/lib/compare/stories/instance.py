@@ -13,6 +13,8 @@ from servers.resp import ReplyError, call
 NO_PERSISTENCE = ('save ""',)
 RDB = ("save 3600 1",)
 AOF = ('save ""', "appendonly yes")
+# During a slow load, the server replies to its clients after this many bytes. Redis accepts no less.
+LOADING_REPLY_BYTES = 1024
 
 
 class Instance(Redis):
@@ -33,6 +35,12 @@ class Instance(Redis):
         super().start()
         self.paused = False
         wait_until(f"redis {self.port} replies", 20, self.replies)
+
+    def start_loading(self, key_delay_s: float) -> None:
+        """Starts the server with a pause after each key that it loads, and does not wait for it."""
+        slow = ["--key-load-delay", round(key_delay_s * 1e6), "--loading-process-events-interval-bytes", LOADING_REPLY_BYTES]
+        self.process = self.workspace.start(self.name, [*self.host.launcher, *map(str, [*self.prepare(), *slow])])
+        self.paused = False
 
     def kill(self) -> None:
         self._signal(signal.SIGKILL)

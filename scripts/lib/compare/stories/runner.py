@@ -4,15 +4,15 @@ import contextlib
 import shutil
 import threading
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from jobs import run_concurrently
 from servers.planes import Cfgserver, Sentinel
 from servers.processes import Workspace, say
 from servers.resp import Closed
-from stories.deployment import GROUP, Deployment, NotRecovered
+from stories.deployment import Deployment, NotRecovered
 from stories.outcome import Outcome
 from stories.story import Story
 
@@ -21,13 +21,13 @@ PlaneType = type[Sentinel] | type[Cfgserver]
 Results = dict[str, dict[str, dict[str, Any]]]
 
 
-def run_all(runs: Sequence[tuple[Story, PlaneType]], jobs: int, logs: Path, results: Results, failed: list[str]) -> None:
+def run_all(runs: Sequence[tuple[Story, PlaneType]], down_after_ms: int, jobs: int, logs: Path, results: Results, failed: list[str]) -> None:
     """Adds each outcome to `results`, and a line to `failed` for each run that could not be staged."""
-    cancelled = threading.Event()
 
-    def record(story: Story, plane: PlaneType) -> None:
+    def record(pair: tuple[Story, PlaneType], cancelled: threading.Event) -> None:
+        story, plane = pair
         try:
-            outcome = run(story, plane, logs / story.name / plane.name, cancelled)
+            outcome = run(story, plane, down_after_ms, logs / story.name / plane.name, cancelled)
         except (RuntimeError, OSError, Closed) as error:
             failed.append(f"{story.name} with {plane.name}: {error}")
             say(f"failed: {story.name} with {plane.name}: {error}")
@@ -35,20 +35,14 @@ def run_all(runs: Sequence[tuple[Story, PlaneType]], jobs: int, logs: Path, resu
             results[story.name][plane.name] = asdict(outcome)
             say(f"{story.name} with {plane.name}: {outcome}")
 
-    pool = ThreadPoolExecutor(jobs)
-    try:
-        for future in [pool.submit(record, story, plane) for story, plane in runs]:
-            future.result()
-    finally:
-        cancelled.set()
-        pool.shutdown(cancel_futures=True)
+    run_concurrently(runs, jobs, record)
 
 
-def run(story: Story, plane: PlaneType, logs: Path, cancelled: threading.Event) -> Outcome:
+def run(story: Story, plane: PlaneType, down_after_ms: int, logs: Path, cancelled: threading.Event) -> Outcome:
     with contextlib.ExitStack() as cleanup:
         workspace = cleanup.enter_context(Workspace())
         cleanup.callback(save_logs, Path(workspace.folder), logs)
-        deployment = Deployment(workspace, plane(workspace), cancelled)
+        deployment = Deployment(workspace, plane(workspace), cancelled, down_after_ms)
         cleanup.callback(deployment.close)
         try:
             story.steps(deployment)
@@ -57,8 +51,7 @@ def run(story: Story, plane: PlaneType, logs: Path, cancelled: threading.Event) 
             topology = deployment.topology()
         outcome = deployment.finish(topology)
         deployment.note(f"outcome: {outcome}")
-        if isinstance(deployment.plane, Cfgserver):
-            deployment.note(f"cfgserver status\n{deployment.plane.command('status', GROUP).stdout}")
+        deployment.note_status()
         return outcome
 
 

@@ -1,4 +1,4 @@
-"""Compares the outcome of a story under cfgserver with its outcome under Sentinel."""
+"""Compares the outcome of a story under cfgserver with its outcome under Sentinel, or under an earlier cfgserver."""
 
 import enum
 from dataclasses import dataclass, replace
@@ -45,7 +45,7 @@ def is_worse(one: Outcome, other: Outcome, accepted: TradeOff = NO_TRADE_OFF) ->
     return one.lost_writes > other.lost_writes + (LOST_WRITES_MARGIN if other.lost_writes else IN_FLIGHT_WRITES)
 
 
-def judge(sentinel: Outcome, cfgserver: Outcome, trade_off: TradeOff) -> Verdict:
-    if is_worse(cfgserver, sentinel):
-        return Verdict.WORSE if is_worse(cfgserver, sentinel, trade_off) else Verdict.WORSE_BY_DESIGN
-    return Verdict.BETTER if is_worse(sentinel, cfgserver) else Verdict.SAME
+def judge(other: Outcome, cfgserver: Outcome, trade_off: TradeOff) -> Verdict:
+    if is_worse(cfgserver, other):
+        return Verdict.WORSE if is_worse(cfgserver, other, trade_off) else Verdict.WORSE_BY_DESIGN
+    return Verdict.BETTER if is_worse(other, cfgserver) else Verdict.SAME

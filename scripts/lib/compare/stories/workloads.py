@@ -1,11 +1,12 @@
 """The applications of the stories: what they write, and how they count lost writes."""
 
+import random
 import time
 from collections.abc import Callable
 from typing import Any
 
 from stories.client import Client, Command
-from stories.instance import Instance
+from stories.instance import LOADING_REPLY_BYTES, Instance
 
 
 class Workload:
@@ -20,9 +21,12 @@ class Workload:
     def commands(self, number: int) -> list[Command]:
         raise NotImplementedError
 
+    def request(self, number: int) -> list[Command]:
+        return [*self.commands(number), ("SADD", "ledger", number)]
+
     def start(self, find_primary: Callable[[], int | None]) -> list[Client]:
         """Starts the clients. The first one is the writer, whose downtime is measured."""
-        return [Client(find_primary, lambda number: [*self.commands(number), ("SADD", "ledger", number)], self.acknowledge)]
+        return [Client(find_primary, self.request, self.acknowledge)]
 
     def acknowledge(self, number: int, _replies: list[Any]) -> None:
         self.acknowledged.add(number)
@@ -45,6 +49,23 @@ class Records(Workload):
 
     def commands(self, number: int) -> list[Command]:
         return [("SET", f"record:{number % self.KEYS}", number)]
+
+
+class Documents(Workload):
+    """Updates one key beside a constant set of large ones, for stories with a slow load.
+
+    A loading server replies only after it has read a number of bytes. These values are larger than that and do not compress, so it
+    replies after every key, about as often as a server that loads gigabytes."""
+
+    KEYS = 1000
+
+    def populate(self, primary: Instance) -> None:
+        for start in range(0, self.KEYS, 100):
+            numbers = range(start, start + 100)
+            primary.call("MSET", *(word for number in numbers for word in (f"document:{number}", random.randbytes(LOADING_REPLY_BYTES).hex())))
+
+    def commands(self, number: int) -> list[Command]:
+        return [("SET", "latest", number)]
 
 
 class FullCache(Workload):
