@@ -1,4 +1,4 @@
-//! Keys and defaults of the node file, the agent file, the fleet file and group settings.
+//! Keys and defaults of the node file, the agent file, the fleet file, the client file and group settings.
 //!
 //! Keys are pinned by the valid settings in `samples/`, one per line, with `; ` between keys that need each other.
 
@@ -37,6 +37,12 @@ const FLEET: Format = Format {
     command: "plan sample.toml --node {closed}",
     base: "groups.g.instances = ['{closed}']; pools.p.servers = [{ name = 'a', group = 'g' }]",
     samples: include_str!("samples/fleet.txt"),
+};
+const CLIENT: Format = Format {
+    name: "client",
+    command: "CFGSERVER_CLIENT_CONFIG=sample.toml group list --node {closed}",
+    base: "nodes = ['{closed}']",
+    samples: include_str!("samples/client.txt"),
 };
 
 fn key(setting: &str) -> &str {
@@ -127,7 +133,7 @@ fn configuration_files_stay_compatible() {
     }
     sandbox.write("secret", &"new".repeat(16));
     sandbox.write("old-secret", &"old".repeat(16));
-    for format in [NODE, AGENT, FLEET] {
+    for format in [NODE, AGENT, FLEET, CLIENT] {
         format.observe_keys(&sandbox, &mut observed);
     }
     let table = String::from_utf8(sandbox.run("config --list --node {closed}").stdout).unwrap();

@@ -14,6 +14,7 @@ const PROBES: &[(&str, &[&str])] = &[
     ("agent check", &["AGENT_CONFIG"]),
     ("agent check --config unknown", &["AGENT_LOG_FORMAT", "AGENT_LOG_LEVEL"]),
     ("plan unknown", &["NODES"]),
+    ("group list --node {closed}", &["CLIENT_CONFIG"]),
     (
         "status --node {locked}",
         &["NODES_PASSWORD", "NODES_PASSWORD_FILE", "NODES_USER"],

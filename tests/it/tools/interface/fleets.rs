@@ -471,6 +471,120 @@ fn supervised_instances_with_host_names_stay_compatible() {
     session.finish();
 }
 
+#[test]
+fn init_and_the_commands_for_nodes_and_users_stay_compatible() {
+    let lab = Lab::bare();
+    let Some(mut session) = Session::start(&lab, "nodes-and-users", "0.6.0") else {
+        return;
+    };
+    session.sandbox.reserve("second", "127.0.0.1");
+    session.run("usage", &["init", "node add", "user add shop"]);
+    session.run(
+        "unreachable",
+        &["node list --node {closed}", "user list --node {closed}"],
+    );
+    session.run(
+        "new",
+        &[
+            "init --peers {closed} --dir trial",
+            "check-config --config trial/node-1.toml",
+            "node add {second} --dry-run --json",
+            "user add shop --role app --json",
+            "user add scraper --role monitoring --password-file scraper.password --json",
+        ],
+    );
+    session.run(
+        "refused",
+        &[
+            "init --peers {closed} --dir trial",
+            "node add {node}",
+            "node remove 9 --yes",
+            "user add shop --role app",
+            "user remove unknown --yes",
+        ],
+    );
+    let _second = session.spawn("serve --node-id 2 --listen {second} --join {node} --data-dir second");
+    session.run("joining", &["node add {second} --id 2 --timeout 1m --json"]);
+    session.watch(
+        "two nodes",
+        &[
+            "node list --json",
+            "node move 2 {closed} --dry-run --json",
+            "node replace 2 --with {closed} --dry-run --json",
+            "node transfer 2 --dry-run --json",
+            "user list --json",
+        ],
+    );
+    session.run("no terminal", &["node remove 2", "node replace 2", "user remove shop"]);
+    session.run(
+        "two nodes",
+        &["user remove shop --yes --json", "node remove 2 --yes --json"],
+    );
+    session.finish();
+}
+
+#[test]
+fn the_commands_for_groups_and_confirmed_writes_stay_compatible() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(mut session) = Session::start(&lab, "groups", "0.6.0") else {
+        return;
+    };
+    let _instances = session.pair("a", [EAST, WEST]);
+    let _spare = session.redis("spare", WEST, "");
+    session.run("usage", &["group add shop-a", "group set shop-a", "replica add shop-a"]);
+    session.run("unreachable", &["group list --node {closed}"]);
+    session.run(
+        "refused",
+        &[
+            "group show unknown",
+            "group remove unknown --yes",
+            "replica add unknown {spare}",
+        ],
+    );
+    session.run(
+        "new",
+        &[
+            "maintenance resume",
+            "group add shop-a {a1} --dry-run --json",
+            "group add shop-a {a1} --quorum 1 --set parallel-syncs=2 --json",
+        ],
+    );
+    wait_for_replica(&session);
+    session.run(
+        "healthy",
+        &[
+            "replica add shop-a {spare} --json",
+            "replica remove shop-a {spare} --json",
+            "replica forget {spare} --json",
+            "group pause shop-a --for 1h --json",
+            "group resume shop-a --json",
+            "group set shop-a confirming-replicas=1 --json",
+        ],
+    );
+    session.watch(
+        "confirmed writes",
+        &[
+            "group list --json",
+            "group show shop-a --json",
+            "group show shop-a --full --json",
+            "maintenance --json",
+            "redis-config maxmemory --json",
+            "status shop-a --json",
+            "GET /v1/status/shop-a",
+            "GET /metrics",
+            r#"CFG START shop-a {"host":"127.0.0.3","port":{a2-port},"ips":["127.0.0.3"],"saved-ms":0,"waited-ms":0}"#,
+            r#"CFG START shop-a {"host":"127.0.0.2","port":{a1-port},"ips":["127.0.0.2"]}"#,
+        ],
+    );
+    session.call("SENTINEL MONITOR other 127.0.0.1 {closed-port} 1");
+    session.run("no terminal", &["group remove other"]);
+    session.run(
+        "confirmed writes",
+        &["group remove shop-a --yes", "group remove other --yes --json"],
+    );
+    session.finish();
+}
+
 /// Starts a Redis Cluster of one shard, `{primary}` and `{replica}`, and an empty `{spare}`.
 fn start_redis_cluster(session: &mut Session) -> [Redis; 3] {
     let [(primary, bus), (replica, _), (spare, _)] =

@@ -21,12 +21,13 @@ const PATIENCE_AFTER_BREAK: Duration = Duration::from_secs(5);
 /// A recording has no expected state to wait for. It pauses instead, and keeps only the facts that all samples share.
 const RECORDING_PAUSES: [Duration; 3] = [Duration::from_secs(6), Duration::from_secs(1), Duration::from_secs(1)];
 /// Commands that do not get `--node`: they have no such flag, or had another name for it in the first release.
-const WITHOUT_NODE_FLAG: [&str; 11] = [
+const WITHOUT_NODE_FLAG: [&str; 12] = [
     "agent",
     "check-config",
     "completions",
     "export",
     "import",
+    "init",
     "man",
     "recover",
     "reset-password",
@@ -105,7 +106,7 @@ impl<'a> Session<'a> {
         [primary, replica]
     }
 
-    /// Starts an agent, a keeper or `cfgserver run`.
+    /// Starts an agent, a keeper, another node or `cfgserver run`.
     pub(super) fn spawn(&self, line: &str) -> Daemon {
         let log = self.sandbox.lab.folder().join("daemons.log");
         Daemon(Process::start(&mut self.sandbox.command(line), &log))
@@ -197,7 +198,7 @@ impl<'a> Session<'a> {
                 text
             }
             ("CFG", _) => {
-                let reply = self.node.call(&Vec::from_iter(probe.split(' ')));
+                let reply = self.node.call(&Vec::from_iter(self.sandbox.expand(probe).split(' ')));
                 add_json(&mut facts, &source, reply.text());
                 reply.to_string()
             }

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use cfgserver_model::FailoverKind;
 use cfgserver_protocol::AdminRequest;
 use cfgserver_raft::consensus::{NodeFailure, RaftBootstrap};
 use cfgserver_raft::storage::{MetaKey, OpenError, RocksStore, Store};
@@ -68,13 +69,14 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
 
 /// A directory of each format and release, packed when it was new. They are never made anew: what they hold must stay
 /// readable. Those of 0.2.0 and later have a record of every kind of their release.
-const PACKED: [&str; 6] = [
+const PACKED: [&str; 7] = [
     "directory-format-1",
     "directory-format-2",
     "directory-0.2.0",
     "directory-0.3.0",
     "directory-0.4.0",
     "directory-0.5.0",
+    "directory-0.6.0",
 ];
 
 /// Packs a directory with tables, a log, a purge and a snapshot.
@@ -151,7 +153,19 @@ fn the_directory_of_0_5_0_has_every_kind_of_record_and_no_field_is_dropped() {
     keeps_every_record("directory-0.5.0", "acdghmpruy");
 }
 
-fn keeps_every_record(name: &str, expected_kinds: &str) {
+#[test]
+fn the_directory_of_0_6_0_has_every_kind_of_record_and_no_field_is_dropped() {
+    let state = keeps_every_record("directory-0.6.0", "acdghmpruy");
+    assert!(state.header().protected);
+    let confirmed = state.group_named("confirmed").unwrap();
+    assert_eq!(confirmed.config.confirming_replicas, 1);
+    assert_eq!(confirmed.durability.as_ref().unwrap().minimum, 1);
+    assert!(confirmed.members.values().all(|member| member.files.is_some()));
+    let exited = state.group_named("exited").unwrap();
+    assert_eq!(exited.failover.as_ref().unwrap().kind, FailoverKind::Exited);
+}
+
+fn keeps_every_record(name: &str, expected_kinds: &str) -> State {
     let dir = tempfile::tempdir().unwrap();
     archives::unpack(name, dir.path());
     let stored = RocksStore::open(dir.path(), "fresh").unwrap().state().unwrap();
@@ -170,4 +184,5 @@ fn keeps_every_record(name: &str, expected_kinds: &str) {
             "record {key} has changed"
         );
     }
+    state
 }
