@@ -41,6 +41,8 @@ jobs:
           path: ~/.cache/cfgserver
           key: nightly-${{ matrix.name }}-${{ hashFiles('Cargo.lock', 'scripts/lib/rocksdb', 'scripts/lib/releases') }}
           restore-keys: test-
+      - if: matrix.name == 'tests'
+        uses: azure/setup-helm@v4
       - if: matrix.name == 'installs'
         uses: mamba-org/setup-micromamba@v2
         with:

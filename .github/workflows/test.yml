@@ -26,5 +26,6 @@ jobs:
           path: ~/.cache/cfgserver
           key: test-${{ hashFiles('Cargo.lock', 'scripts/lib/rocksdb', 'scripts/lib/redis-server', 'tests/clients/**/*lock*') }}
           restore-keys: test-
+      - uses: azure/setup-helm@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: scripts/test

@@ -4,8 +4,8 @@
 //! of every release. Additions, renames that keep an alias, and reworded help or messages pass. Deliberate breaks are
 //! listed in [`ACCEPTED`].
 //!
-//! Flags, JSON fields and metrics are discovered. New commands, routes and configuration keys need a probe or a sample
-//! here before their release is recorded:
+//! Flags, JSON fields, metrics and the chart's values are discovered. New commands, routes, configuration keys and optional
+//! objects of the chart need a probe or a sample here before their release is recorded:
 //!
 //! ```text
 //! CFGSERVER_RECORD_INTERFACE=1 CFGSERVER_TEST_PROGRAM=/path/to/release scripts/test --only it interface::
@@ -13,6 +13,7 @@
 //!
 //! Recording creates missing files, and never overwrites one.
 
+mod chart;
 mod command_line;
 mod configuration;
 mod documents;
