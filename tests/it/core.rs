@@ -15,6 +15,7 @@ mod formation;
 mod fuzzed;
 mod host_names;
 mod http;
+mod initial_defaults;
 mod joining;
 mod locked;
 mod lost_writes;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_io::random;
-use cfgserver_model::HostPort;
 use cfgserver_model::access::PasswordHash;
 use cfgserver_model::text::{count, shell};
+use cfgserver_model::{HostPort, InitialDefaults};
 use clap::Args;
 
 use crate::client_file::{self, PACKAGE_FOLDER};
@@ -18,7 +18,8 @@ use crate::{EXIT_OK, Peers};
 
 pub(super) const HELP: &str = "\
 Run it once, anywhere. It writes the nodes' configuration, their secret and the password of the user admin, and overwrites nothing.
-The cluster is protected, saves lost writes and has maintenance enabled.
+The cluster is protected, saves lost writes and has maintenance enabled. Its groups fail over sooner than Sentinel's
+do by default: see initial-defaults in the configuration.
 
 Examples:
   cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3
@@ -82,10 +83,12 @@ impl InitArgs {
             format!(
                 "# See man cfgserver-serve.\n{own}cluster-secret-file = {}\ndata-dir = {}\nlost-writes-dir = {}\n\n\
                  # These apply only when the cluster is created.\n\
-                 protect-new-cluster = \"yes\"\ninitial-maintenance = \"yes\"\ninitial-admin-hash = \"{}\"\n",
+                 protect-new-cluster = \"yes\"\ninitial-maintenance = \"yes\"\ninitial-defaults = \"{}\"\n\
+                 initial-admin-hash = \"{}\"\n",
                 quoted(secret.join(SECRET_FILE).display()),
                 quoted(data.display()),
                 quoted(data.join("lost-writes").display()),
+                InitialDefaults::recommended(),
                 admin.as_str()
             )
         };
@@ -136,6 +139,11 @@ impl InitArgs {
             "Wrote the files of a cluster of {} to {}.\n",
             count(addresses.len() as u64, "node"),
             shell::path(&self.dir)
+        );
+        let defaults = InitialDefaults::recommended().config();
+        text += &format!(
+            "Its groups default to down-after-milliseconds={} and refused-after-milliseconds={}.\n",
+            defaults.down_after_ms, defaults.refused_after_ms
         );
         if addresses.len() < 3 {
             text += "With fewer than three nodes, nothing fails over while one of them is down.\n";
@@ -219,6 +227,7 @@ mod tests {
             )
             .unwrap();
             assert!(config.node_id == id && config.protect_new_cluster && config.lost_writes.is_some());
+            assert_eq!(config.initial_defaults, InitialDefaults::recommended());
             assert_eq!(
                 config.initial_admin_hash,
                 Some(PasswordHash::of(password.trim().as_bytes()))

@@ -14,7 +14,7 @@ use cfgserver_failover::detection::Probing;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_io::tls::AuthClients;
 use cfgserver_model::access::PasswordHash;
-use cfgserver_model::{CollectMap, HostPort, Networks};
+use cfgserver_model::{CollectMap, HostPort, InitialDefaults, Networks};
 use cfgserver_node::{ReadPolicy, RunScripts};
 use cfgserver_raft::peers::RoundTrip;
 use clap::{Arg, Args, Command, FromArgMatches, ValueEnum, ValueHint};
@@ -100,6 +100,10 @@ layer! {
         /// Enable maintenance in a new cluster, without cfgserver maintenance resume [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub initial_maintenance: Option<YesNo>,
+        /// Default down-after-milliseconds and refused-after-milliseconds for the groups of a new cluster. Ignored once the
+        /// cluster exists [default: 30000 and 0]
+        #[arg(long, value_name = "KEY=VALUE,...")]
+        pub initial_defaults: Option<InitialDefaults>,
         /// Address to listen on for TLS connections only. Without --listen, the node listens only here [default: none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub tls_listen: Option<SocketAddr>,
@@ -349,6 +353,7 @@ mod tests {
                 | "tls-peers" => "yes",
                 "read-policy" => "contact",
                 "initial-admin-hash" => &"a".repeat(64),
+                "initial-defaults" => "down-after-milliseconds=700",
                 "probed-by" => "few",
                 "run-scripts" => "always",
                 "round-trip-ms" => "300",

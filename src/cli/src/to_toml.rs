@@ -62,6 +62,10 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
             config.initial_admin_hash.as_ref().map(|hash| text(hash.as_str())),
         ),
         ("initial-maintenance", config.initial_maintenance.then(|| yes_no(true))),
+        (
+            "initial-defaults",
+            (!config.initial_defaults.is_empty()).then(|| text(&config.initial_defaults)),
+        ),
         ("log-level", Some(keyword(&config.log_level))),
         ("log-format", Some(keyword(&config.log_format))),
         ("strict-sentinel", Some(yes_no(config.strict_sentinel))),
@@ -127,6 +131,7 @@ mod tests {
             "node-id = 2\nlisten = \"[::1]:5\"\npeers = \"2=[::1]:5,3=localhost:7\"\nstrict-sentinel = \"yes\"\nprotected = \"yes\"\nread-policy = \"contact\"",
             "proxy-listen = \"[::1]:9\"\nproxy-allow = \"10.0.0.0/8, ::1\"\njoin = \"127.0.0.1:9\"\nlog-format = \"json\"\nlog-level = \"trace\"\nstall-ms = 123\nprotect-new-cluster = \"yes\"",
             "data-dir = \"/a \\\"b\\\" \\\\ \\u0001 c\"\nconnections-max = 999\nround-trip-ms = 300",
+            "initial-defaults = \"refused-after-milliseconds=50, down-after-milliseconds=700\"",
         ] {
             let config = read(text);
             assert_eq!(read(&to_toml(&config)), config, "{}", to_toml(&config));
@@ -144,7 +149,7 @@ mod tests {
         let listen = "listen = \"127.0.0.1:7\"\ntls-listen = \"127.0.0.1:6\"\n";
         let secured = to_toml(&read(&format!("{files}{listen}")));
         let founding = to_toml(&read(&format!(
-            "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\""
+            "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\"\ninitial-defaults = \"down-after-milliseconds=700\""
         )));
         let joining = to_toml(&read(&format!(
             "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",

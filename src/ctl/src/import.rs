@@ -28,6 +28,7 @@ mod users;
 mod watching;
 
 pub use cfgserver_client::replies::ReplyError;
+pub(super) use cluster_state::has_initial_defaults;
 pub use cluster_state::{ClusterState, ExistingGroup, export, export_users};
 pub use conf::{IncludeLoader, IncludedFile, SentinelConf, parse_conf, read_conf};
 pub use live::read_masters;

@@ -23,7 +23,7 @@ use real as socket;
 #[cfg(feature = "sim")]
 pub use socket::{break_connections, orphan_connections};
 pub use socket::{resolve, source_address};
-pub use stream::{DetachedStream, Stream, TlsPolicy, UnmetTlsRequirement, connect, connect_with_tls};
+pub use stream::{DetachedStream, Stream, TlsPolicy, UnmetTlsRequirement, connect, connect_resolved, connect_with_tls};
 
 #[cfg(feature = "sim")]
 use crate::testing::network as socket;

@@ -5,6 +5,7 @@ pub(crate) mod chain;
 pub(crate) mod config;
 pub(crate) mod desired_primary;
 pub(crate) mod durability;
+pub(crate) mod initial_defaults;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod quarantine;

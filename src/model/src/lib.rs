@@ -61,6 +61,7 @@ pub use group::auto_failover::AutoFailover;
 pub use group::config::{GroupConfig, Setting, UnmanagedReason};
 pub use group::desired_primary::DesiredPrimary;
 pub use group::durability::{AckingReplicas, Durability, DurabilityCheck, MinimumProblem, WriteMinimum};
+pub use group::initial_defaults::InitialDefaults;
 pub use group::members::GroupMembers;
 pub use group::membership::{FormerMember, JoiningInstance, Membership};
 pub use group::quarantine::{Quarantine, QuarantineKind};

@@ -10,7 +10,7 @@ use cfgserver_io::secret::Secret;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_io::tls::TlsFiles;
 use cfgserver_model::access::PasswordHash;
-use cfgserver_model::{HostPort, Networks, NodeId};
+use cfgserver_model::{HostPort, InitialDefaults, Networks, NodeId};
 use cfgserver_raft::peers::RoundTrip;
 use clap::ValueEnum;
 
@@ -54,6 +54,8 @@ pub struct ServeConfig {
     pub initial_admin_hash: Option<PasswordHash>,
     /// Whether a new cluster starts with maintenance enabled.
     pub initial_maintenance: bool,
+    /// The default timings of groups in a cluster that this node bootstraps.
+    pub initial_defaults: InitialDefaults,
     pub log_level: LogLevel,
     pub log_format: LogFormat,
     /// Whether every subscriber gets all events that Sentinel would send, instead of events

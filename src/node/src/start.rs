@@ -109,6 +109,7 @@ impl Node {
                 ..parts.tuning
             },
             protection,
+            initial_defaults: config.initial_defaults.clone(),
         };
         let (handle, acceptor) = consensus::start(options).await?;
         let my_id = handle.identity().await.my_id;

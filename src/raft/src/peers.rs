@@ -20,6 +20,7 @@ mod golden;
 mod handshake;
 mod link;
 mod local;
+mod names;
 mod round_trip;
 #[cfg(all(test, not(feature = "sim")))]
 mod secrets;
@@ -29,6 +30,7 @@ use cfgserver_model::macros::named_enum;
 pub use handshake::HandshakeRefusal;
 pub use link::{CallError, Link, LinkParts, LinkPurpose, Links, PendingPeerReply, Redirect};
 pub use local::{LocalPeerIdentity, Secret};
+pub use names::PeerNames;
 pub use round_trip::RoundTrip;
 
 /// Version of the peer protocol. Nodes with different versions refuse each other.

@@ -220,8 +220,9 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             cluster,
             level,
             protected,
+            defaults,
         } => {
-            nodes::bootstrap(change, cluster, *level);
+            nodes::bootstrap(change, cluster, *level, defaults);
             // Do not create a revision: older nodes would not, and revisions must match on all nodes.
             change.state.header_mut().protected |= protected;
         }

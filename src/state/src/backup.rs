@@ -111,6 +111,7 @@ mod tests {
         for command in [
             Command::Found {
                 protected: false,
+                defaults: Default::default(),
                 cluster,
                 level,
             },

@@ -8,9 +8,9 @@ use cfgserver_model::access::{AclRule, UserName};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
     Address, ClockReading, ClusterId, Durability, DurabilityCheck, DurationMs, Epoch, FailoverAbortReason,
-    FailoverKind, Fork, GroupId, GroupName, HostName, InstanceInfo, Lineage, LostWrites, Member, Node, NodeId,
-    OrderAuthority, ReadOverride, ReconfStep, RedisClusterName, RequestedBy, Revision, RunId, Setting, SplitCandidate,
-    Timestamp, is_default, settings,
+    FailoverKind, Fork, GroupId, GroupName, HostName, InitialDefaults, InstanceInfo, Lineage, LostWrites, Member, Node,
+    NodeId, OrderAuthority, ReadOverride, ReconfStep, RedisClusterName, RequestedBy, Revision, RunId, Setting,
+    SplitCandidate, Timestamp, is_default, settings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +97,10 @@ impl Entry {
 /// | 7 | [`StateHeader::protected`](crate::StateHeader::protected) |
 /// | 8 | [`Member::files`], [`FailoverKind::Exited`], [`Failover::gap_ms`](cfgserver_model::Failover::gap_ms) |
 /// | 9 | `confirming-replicas`, [`Command::Durability`] |
-pub const LEVEL: u32 = 9;
+/// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults) |
+pub const LEVEL: u32 = 10;
+/// Feature level from which groups inherit the defaults that their cluster was bootstrapped with.
+pub const INITIAL_DEFAULTS_LEVEL: u32 = 10;
 /// Feature level from which nodes record the files of members, and the leader tells `cfgserver run` in which role to start.
 pub const FILES_LEVEL: u32 = 8;
 /// Feature level from which every node keeps the record that its cluster is protected.
@@ -316,6 +319,9 @@ pub enum Command {
         /// still be rolled back.
         #[serde(default, skip_serializing_if = "is_default")]
         protected: bool,
+        /// Takes effect only with the cluster id. Empty unless every node supports [`INITIAL_DEFAULTS_LEVEL`].
+        #[serde(default, skip_serializing_if = "is_default")]
+        defaults: InitialDefaults,
     },
     /// `CFG MONITOR`: creates a group with its settings in one entry, so that it never exists
     /// without its mode. If the group already exists at this address, only differing settings are

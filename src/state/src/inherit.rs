@@ -1,6 +1,6 @@
-//! Settings inheritance: groups inherit from the fleet defaults and from the pools that use them. A
-//! group's configuration always holds the effective values, so other code need not know their
-//! source.
+//! Settings inheritance: groups inherit from the cluster's initial defaults, the fleet defaults and the
+//! pools that use them. A group's configuration always holds the effective values, so other code need
+//! not know their source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,6 +21,8 @@ pub(super) const INHERITANCE_LEVEL: u32 = 3;
 pub enum SettingSource {
     /// The built-in default; the setting is not configured anywhere.
     BuiltIn,
+    /// The defaults that the cluster was bootstrapped with.
+    InitialDefaults,
     /// The fleet-wide defaults.
     Defaults,
     /// A pool that uses the group.
@@ -32,6 +34,7 @@ impl fmt::Display for SettingSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BuiltIn => f.write_str("built-in"),
+            Self::InitialDefaults => f.write_str("initial-defaults"),
             Self::Defaults => f.write_str("defaults"),
             Self::Pool(pool) => write!(f, "pool {pool}"),
             Self::Own => f.write_str("own"),
@@ -48,12 +51,13 @@ impl State {
     /// Returns the settings that a group inherits, lowest precedence first. Pools are ordered by
     /// name.
     fn levels<'a>(&'a self, group: &'a GroupName) -> impl Iterator<Item = (SettingSource, &'a SettingOverrides)> {
+        let initial = (SettingSource::InitialDefaults, self.header().initial_defaults.level());
         let defaults = self.defaults().map(|defaults| (SettingSource::Defaults, defaults));
         let pools = self.pools_of(group).iter().filter_map(|name| {
             let pool = self.pool(name.as_str())?;
             Some((SettingSource::Pool(name.clone()), pool.own.as_ref()))
         });
-        defaults.into_iter().chain(pools)
+        std::iter::once(initial).chain(defaults).chain(pools)
     }
 
     /// Returns the configuration that a group would have without its own settings.

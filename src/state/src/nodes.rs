@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{ClusterId, CollectMap, EventKind, Group, InstanceRef, Node, NodeId};
+use cfgserver_model::{ClusterId, CollectMap, EventKind, Group, InitialDefaults, InstanceRef, Node, NodeId};
 
 use crate::apply::{ApplyContext, primary_of};
-use crate::{Rejection, SharedSetting};
+use crate::inherit::AffectedGroups;
+use crate::{INITIAL_DEFAULTS_LEVEL, Rejection, SharedSetting};
 
 pub(super) fn set(change: &mut ApplyContext<'_>, nodes: &BTreeMap<NodeId, Node>) {
     if change.state.nodes() == nodes {
@@ -99,13 +100,19 @@ pub(super) fn raise_level(change: &mut ApplyContext<'_>, level: u32) {
     header.level = header.level.max(level);
 }
 
-pub(super) fn bootstrap(change: &mut ApplyContext<'_>, cluster: &ClusterId, level: u32) {
+pub(super) fn bootstrap(change: &mut ApplyContext<'_>, cluster: &ClusterId, level: u32, defaults: &InitialDefaults) {
     if change.state.header().cluster.is_none() {
         let header = change.state.header_mut();
         header.cluster = Some(cluster.clone());
         // Never lower the level: a client's command may have raised it before the bootstrap entry.
         header.level = header.level.max(1);
         header.founded = level;
+        if !defaults.is_empty() {
+            header.initial_defaults = defaults.clone();
+            // Raise the level in this entry: the very next group must inherit, and no node that ignores the defaults may join.
+            header.level = header.level.max(INITIAL_DEFAULTS_LEVEL);
+            change.heirs = AffectedGroups::All;
+        }
         change.mark_changed();
         // Give every pool a new version, because its topology document contains the cluster id.
         let pools: Vec<_> = change.state.pools().cloned().collect();

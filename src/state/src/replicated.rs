@@ -11,9 +11,9 @@ use bytes::Bytes;
 use cfgserver_model::access::{User, Users};
 use cfgserver_model::pools::{JoinedPoolsRecord, Pool, PoolName, Split};
 use cfgserver_model::{
-    Address, ClockReading, ClusterId, DesiredPrimary, Drain, Group, GroupConfig, GroupId, GroupName, Membership, Node,
-    NodeId, NodeRole, OrderAuthority, PlannedWorkMode, RedisCluster, RedisClusterConfig, RedisClusterName,
-    RegionTakeover, Revision, RunId, Timestamp, is_default, settings,
+    Address, ClockReading, ClusterId, DesiredPrimary, Drain, Group, GroupConfig, GroupId, GroupName, InitialDefaults,
+    Membership, Node, NodeId, NodeRole, OrderAuthority, PlannedWorkMode, RedisCluster, RedisClusterConfig,
+    RedisClusterName, RegionTakeover, Revision, RunId, Timestamp, is_default, settings,
 };
 use identifiers::GroupsById;
 use imbl::ordmap::DiffItem;
@@ -81,6 +81,9 @@ pub struct StateHeader {
     /// Whether remote clients are read-only until they authenticate, on nodes without `--protected`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub protected: bool,
+    /// The lowest level of inherited settings. Kept apart from `fleet`, which every `apply` replaces.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub initial_defaults: InitialDefaults,
     /// Incremented by every entry that changes the state.
     pub revision: Revision,
     /// Cluster time: the latest timestamp of any applied entry.

@@ -42,7 +42,14 @@ pub(crate) fn follow() {
     .map(|line| page.take(line));
     assert!(typed.len() < COMMANDS_MAX, "init is one more");
     let [add, switchover, status] = typed;
-    assert!(nodes[0].types(&add).contains("quorum 2"));
+    let said = nodes[0].types(&add);
+    for part in [
+        "quorum 2",
+        "down-after-milliseconds=5000",
+        "refused-after-milliseconds=1000",
+    ] {
+        assert!(said.contains(part), "{said}");
+    }
     nodes[0].until(&status, " OK");
     nodes[0].types(&switchover);
     nodes[0].until(&status, " OK");

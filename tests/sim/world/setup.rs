@@ -176,6 +176,7 @@ fn found_groups(core: &mut Core) {
     core.found(
         Command::Found {
             protected: false,
+            defaults: Default::default(),
             level: 0,
             cluster: ClusterId("c".repeat(32).as_str().into()),
         },

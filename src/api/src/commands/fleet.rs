@@ -48,7 +48,7 @@ pub(super) fn fleet(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
             serde_json::to_vec(&KnownFleet {
                 present: shown(known.present),
                 applied: known.applied.map(shown),
-                digests: known.digests,
+                ..known
             })
         }
         _ => return Err(errors::subcommand_syntax("CFG", b"FLEET")),

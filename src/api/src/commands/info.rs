@@ -246,6 +246,10 @@ fn raft(text: &mut InfoText, _: &Session, view: &View<'_>) {
         view.state.header().cluster.as_ref().map_or("", |cluster| &cluster.0),
     );
     text.line("revision", view.state.revision());
+    let initial_defaults = &view.state.header().initial_defaults;
+    if !initial_defaults.is_empty() {
+        text.line("initial_defaults", initial_defaults);
+    }
     for (id, peer) in view.other_nodes() {
         let status = view.peer(*id);
         let contact_ms = age(status.and_then(|status| status.contact_ms));

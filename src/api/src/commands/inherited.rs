@@ -44,10 +44,13 @@ pub(super) fn get(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
     Ok(Effect::Reply(Reply::Array(chosen.map(entry).collect())))
 }
 
-/// Returns the fleet-wide defaults, including built-in values.
+/// Returns the fleet-wide defaults, including initial and built-in values.
 fn defaults(state: &State) -> Vec<(String, String, SettingSource)> {
     let none = SettingOverrides::default();
-    let own = passed_on(state.defaults().unwrap_or(&none), &SettingSource::Defaults);
+    let of_file = passed_on(state.defaults().unwrap_or(&none), &SettingSource::Defaults);
+    let mut own = passed_on(state.header().initial_defaults.level(), &SettingSource::InitialDefaults);
+    own.retain(|(name, ..)| !of_file.iter().any(|(replaced, ..)| replaced == name));
+    own.extend(of_file);
     // Omit the built-in quorum: a group with no configured quorum to inherit keeps its own.
     let built_in = TABLE
         .iter()

@@ -11,12 +11,12 @@ use std::time::Duration;
 use cfgserver_agent::proxy_file::{ProxyServer, read_pools};
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, FLEET_TIMEOUT, NodeClient, block_on};
 use cfgserver_client::login::{ClientCredentials, ClusterClient};
-use cfgserver_client::replies::{Fields, list};
+use cfgserver_client::replies::{Fields, Info, list};
 use cfgserver_client::terminal::say;
 use cfgserver_io::{complain, net};
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, HostPort, Setting, text};
+use cfgserver_model::{Address, GroupConfig, HostPort, Setting, settings, text};
 use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_redis::{Link, LinkError, request};
 use futures_util::future::join_all;
@@ -25,7 +25,7 @@ use super::run::content;
 use super::table::{from_text, row};
 use super::{ImportContext, ProxyFile, ServerInfoReply, import, to_toml};
 use crate::fleet_file::FleetRequests;
-use crate::import::{ImportValue, SentinelEndpoint, SentinelGroup, read_sentinel_conf};
+use crate::import::{ImportValue, SentinelEndpoint, SentinelGroup, has_initial_defaults, read_sentinel_conf};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for connecting to a server, and again for its reply.
@@ -58,8 +58,10 @@ pub fn import_files(
             let pools = read_pools(&content).map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
             proxies.push(ProxyFile { name, pools });
         }
+        let mut has_sentinel_timings = false;
         match NodeClient::connect_any(nodes).await {
             Ok(mut node) => {
+                has_sentinel_timings = defaults_to_sentinel_timings(&mut node).await;
                 known.cluster = node.fleet(&["CFG", "FLEET"]).await?;
                 known.primaries = primaries(&mut node).await.unwrap_or_default();
             }
@@ -67,6 +69,9 @@ pub fn import_files(
             Err(error) => notes.push(format!(
                 "no cluster was queried ({error:#}): every server gets a new group"
             )),
+        }
+        if !has_sentinel_timings {
+            known.sentinel.groups.values_mut().for_each(keep_sentinel_timings);
         }
         known.hosts = resolve(&proxies).await;
         known.info_replies = ask_servers(&proxies, &known, login).await;
@@ -80,6 +85,24 @@ pub fn import_files(
         let is_empty = imported.fleet.pools.is_empty() && imported.fleet.groups.is_empty();
         Ok(if is_empty { EXIT_FAILED } else { EXIT_OK })
     })
+}
+
+/// Whether the cluster is known to have no initial defaults.
+async fn defaults_to_sentinel_timings(node: &mut NodeClient) -> bool {
+    match node.query(&["INFO", "raft"], FLEET_TIMEOUT).await {
+        Ok(Ok(reply)) => Info::parse(&reply).is_ok_and(|info| !has_initial_defaults(&info)),
+        _ => false,
+    }
+}
+
+/// Writes out the timings that a group of a sentinel.conf has by default, so that it does not inherit initial defaults.
+fn keep_sentinel_timings(group: &mut FleetGroup) {
+    let (own, sentinel) = (&mut group.own.settings, GroupConfig::default());
+    for row in [&settings::DOWN_AFTER, &settings::REFUSED_AFTER] {
+        if !own.iter().any(|setting| settings::belongs_to_row(row, setting)) {
+            own.extend(settings::settings_of_row(&sentinel, row));
+        }
+    }
 }
 
 /// Returns the primary addresses of all groups, or `None` if they cannot be read, for example for

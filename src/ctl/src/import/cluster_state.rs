@@ -20,6 +20,8 @@ pub struct ClusterState {
     pub electorate: u32,
     /// Whether the queried node allows scripts to be configured, and runs them.
     pub runs_scripts: bool,
+    /// Whether the cluster was bootstrapped with other default timings than Sentinel's.
+    pub has_initial_defaults: bool,
     pub groups: BTreeMap<GroupName, ExistingGroup>,
 }
 
@@ -47,6 +49,7 @@ impl ClusterState {
             cluster,
             electorate: electorate.unwrap_or(1),
             runs_scripts: info.get("scripts_denied") == Some("0"),
+            has_initial_defaults: has_initial_defaults(&info),
             groups: BTreeMap::new(),
         };
         for entry in list(groups, "CFG GROUPS did not return a list")? {
@@ -64,6 +67,11 @@ impl ClusterState {
         let found = self.groups.iter().find(|(_, group)| has(group));
         found.map(|(name, _)| name)
     }
+}
+
+/// Whether a reply to `INFO raft` is from a cluster with other default timings than Sentinel's.
+pub(crate) fn has_initial_defaults(info: &Info<'_>) -> bool {
+    info.get("initial_defaults").is_some()
 }
 
 impl ExistingGroup {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_client::replies::printable;
-use cfgserver_model::settings::{self, AUTH_PASS, MODE, QUORUM, SettingValueKind, TLS, mode_name};
+use cfgserver_model::settings::{self, AUTH_PASS, MODE, QUORUM, REFUSED_AFTER, SettingValueKind, TLS, mode_name};
 use cfgserver_model::{CollectMap, GroupMode, GroupName, OrderBy};
 
 use super::cluster_state::{ClusterState, ExistingGroup};
@@ -309,6 +309,10 @@ fn decide(
         return ImportChange::Refused(format!("{primary} belongs to group {other} in the cluster"));
     }
     let Some(standing) = standing.filter(|standing| standing.has_primary_at(&primary)) else {
+        if present.has_initial_defaults {
+            // Sentinel has no such setting, so the source never has a value that overrides the cluster's.
+            settings.push((REFUSED_AFTER.name, ImportValue::Plain("0".to_owned())));
+        }
         let instead_of = standing.map(ExistingGroup::primary_endpoint);
         let new = NewGroup {
             primary,

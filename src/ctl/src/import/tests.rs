@@ -32,6 +32,7 @@ fn empty(electorate: u32) -> ClusterState {
         cluster: "c1".to_owned(),
         electorate,
         runs_scripts: false,
+        has_initial_defaults: false,
         groups: BTreeMap::new(),
     }
 }

@@ -11,7 +11,7 @@ use cfgserver_client::replies::{self, Fields};
 use cfgserver_client::terminal::say_document;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::settings::{self, SettingValueKind, TABLE};
+use cfgserver_model::settings::{self, DOWN_AFTER, REFUSED_AFTER, SettingValueKind, TABLE};
 use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{DurationMs, GroupName, HostPort, parse_duration};
 use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME};
@@ -25,7 +25,7 @@ use crate::status::{self, StatusOptions, StatusView};
 pub const HELP: &str = "\
 Examples:
   cfgserver group add orders 10.0.1.1:6379       # the primary; its replicas are discovered
-  cfgserver group add orders 10.0.1.1:6379 --auth-pass-file redis.password --set down-after-milliseconds=3000
+  cfgserver group add orders 10.0.1.1:6379 --auth-pass-file redis.password --set parallel-syncs=2
   cfgserver group set orders down-after-milliseconds=5000
   cfgserver group set orders failover-timeout=inherit
   cfgserver group pause orders --for 2h          # no automatic failover meanwhile
@@ -309,17 +309,36 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             false => first_contact(nodes, name).await?,
         };
         let problem = problem.or_else(|| quorum_problem(quorum, voters));
+        let timings = match change.is_dry_run() {
+            true => None,
+            false => find(nodes, name).await.ok().flatten().as_ref().and_then(timings),
+        };
         let document = json!({
             "group": name, "added": true, "primary": primary.to_string(), "quorum": quorum, "settings": settings.to_json(), "problem": problem,
+            "timings": timings.as_ref().map(Assignments::to_json),
         });
         change.report(
             document,
             ["Added", "add"],
             &format!("group {name} with primary {primary} and quorum {quorum}"),
         );
+        if let Some(timings) = timings.filter(|_| !options.change.json) {
+            // Use stderr: scripts compare stdout with the one line above.
+            nodes.print_error(&format!("In force: {}.", timings.to_text()));
+        }
         problem.iter().for_each(|problem| change.tell(problem));
         Ok(if problem.is_some() { EXIT_PENDING } else { EXIT_OK })
     })
+}
+
+/// Returns the settings that decide when a primary is replaced, from a reply to `SENTINEL MASTER`.
+fn timings(entry: &Reply) -> Option<Assignments> {
+    let fields = Fields::parse(entry).ok()?;
+    let assignment = |name: &str| Some((name.to_owned(), fields.get(name)?.to_owned()));
+    Some(Assignments(vec![
+        assignment(DOWN_AFTER.name)?,
+        assignment(REFUSED_AFTER.name)?,
+    ]))
 }
 
 async fn voters(nodes: &ClusterClient) -> anyhow::Result<u32> {

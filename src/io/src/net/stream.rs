@@ -82,13 +82,44 @@ pub async fn connect_with_tls(tls: Option<&TlsClient>, host_port: &str, limit: D
         // A placeholder address has no process behind it, so fail as a closed port would.
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
+    secure(tls, host_port, socket::connect(host_port, limit), limit).await
+}
+
+/// Like [`connect_with_tls`], but tries `addresses` in order instead of resolving the host. TLS still uses the host
+/// name. Without TLS, the timeout applies to each address.
+pub async fn connect_resolved(
+    tls: Option<&TlsClient>,
+    host_port: &str,
+    addresses: &[SocketAddr],
+    limit: Duration,
+) -> io::Result<Stream> {
+    let first_to_accept = async {
+        let mut failure = io::ErrorKind::AddrNotAvailable.into();
+        for address in addresses {
+            match socket::connect(&address.to_string(), limit).await {
+                Ok(socket) => return Ok(socket),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    };
+    secure(tls, host_port, first_to_accept, limit).await
+}
+
+/// Awaits `socket`, and then the TLS handshake with `host_port` if `tls` is given.
+async fn secure(
+    tls: Option<&TlsClient>,
+    host_port: &str,
+    socket: impl Future<Output = io::Result<TcpStream>>,
+    limit: Duration,
+) -> io::Result<Stream> {
     let Some(tls) = tls else {
-        return connect(host_port, limit).await;
+        return Ok(Stream::new(socket.await?, StreamSecurity::plain()));
     };
     // Create the TLS session first, so that a missing CA file is reported without opening a connection.
     let session = Box::new(Session::new(tls.session(host_port)?));
     let connecting = async {
-        let socket = socket::connect(host_port, limit).await?;
+        let socket = socket.await?;
         poll_fn(|context| session.poll_handshake(&socket, context)).await?;
         io::Result::Ok(socket)
     };

@@ -40,7 +40,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
         for (place, row) in TABLE.iter().enumerate().filter(|(_, row)| differs(row, before, group)) {
             let (from, to) = (text(row, &before.config), text(row, &group.config));
             match cause(draft, &after, before, group, row) {
-                SettingSource::Own | SettingSource::BuiltIn => {
+                SettingSource::Own | SettingSource::BuiltIn | SettingSource::InitialDefaults => {
                     own.entry((place, from, to)).or_default().push(group.name.clone())
                 }
                 passed => passed_on.entry((passed.to_string(), place)).or_insert((from, to, 0)).2 += 1,
@@ -162,8 +162,8 @@ fn cause(draft: &FleetPlanDraft<'_>, after: &State, before: &Group, group: &Grou
     let is_own = is_changed && [before, group].iter().any(|group| group.own.has(row.name));
     match after.source(group, row) {
         _ if is_own => SettingSource::Own,
-        // No level sets the value any more, so the cause is the level that set it before.
-        SettingSource::BuiltIn => draft.state.source(before, row),
+        // The file no longer sets the value, so the cause is the level that set it before.
+        SettingSource::BuiltIn | SettingSource::InitialDefaults => draft.state.source(before, row),
         source => source,
     }
 }
@@ -181,7 +181,8 @@ fn replaced_defaults(draft: &FleetPlanDraft<'_>, passed_on: &mut BTreeMap<(Strin
             // The default quorum is a majority, which depends on the number of nodes, so there is no value to show.
             return String::new();
         }
-        let levels = std::iter::once(defaults.settings.as_slice());
+        let levels = [draft.state.header().initial_defaults.level(), defaults];
+        let levels = levels.into_iter().map(|level| level.settings.as_slice());
         text(row, &settings::inherited(&GroupConfig::default(), levels))
     };
     for (place, row) in TABLE.iter().enumerate() {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, TABLE};
-use cfgserver_model::{CollectMap, Endpoint, GroupConfig, GroupName, Setting, SettingOverrides};
+use cfgserver_model::{CollectMap, Endpoint, GroupConfig, GroupName, InitialDefaults, Setting, SettingOverrides};
 use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,9 @@ pub struct KnownFleet {
     pub applied: Option<Fleet>,
     /// Digests of the most recently applied files.
     pub digests: Vec<String>,
+    /// The cluster's values for what no fleet file sets.
+    #[serde(skip_serializing_if = "InitialDefaults::is_empty")]
+    pub initial_defaults: InitialDefaults,
 }
 
 impl KnownFleet {
@@ -48,6 +51,7 @@ impl KnownFleet {
             present,
             applied,
             digests: file.map(|file| file.digests.clone()).unwrap_or_default(),
+            initial_defaults: state.header().initial_defaults.clone(),
         }
     }
 
@@ -113,7 +117,7 @@ impl KnownFleet {
         for name in names {
             let last = applied.and_then(|applied| applied.groups.get(name));
             let group = match (file.groups.get(name), present.groups.get(name)) {
-                (Some(group), Some(known)) => Some(merge_group(&wanted, present, name, group, known, last)),
+                (Some(group), Some(known)) => Some(merge_group(&wanted, self, name, group, known, last)),
                 // A group that was added to the file or removed from it is an edit, which the merge keeps.
                 (Some(group), None) => applied.map(|_| group.clone()),
                 (None, Some(_)) if last.is_some() => None,
@@ -132,7 +136,7 @@ impl KnownFleet {
 /// that it inherits according to the file.
 fn merge_group(
     wanted: &Fleet,
-    present: &Fleet,
+    cluster: &KnownFleet,
     name: &GroupName,
     file: &FleetGroup,
     known: &FleetGroup,
@@ -148,10 +152,13 @@ fn merge_group(
         false => in_place(&in_file, &now),
     };
     let config = with(
-        &settings::inherited(&GroupConfig::default(), levels(present, name)),
+        &settings::inherited(
+            &GroupConfig::default(),
+            levels(&cluster.initial_defaults, &cluster.present, name),
+        ),
         &known.own.settings,
     );
-    let inherited = settings::inherited(&config, levels(wanted, name));
+    let inherited = settings::inherited(&config, levels(&cluster.initial_defaults, wanted, name));
     let (in_file, now) = (rows(&file.own.settings), rows(&known.own.settings));
     let last_rows = last.map(|last| rows(&last.own.settings));
     let mut settings = Vec::new();
@@ -182,14 +189,19 @@ fn merge_group(
 }
 
 /// Returns the levels of settings that a group inherits. Later levels take precedence.
-fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'a [Setting]> {
+fn levels<'a>(
+    initial: &'a InitialDefaults,
+    fleet: &'a Fleet,
+    group: &'a GroupName,
+) -> impl Iterator<Item = &'a [Setting]> {
     let serves = move |name: &&PoolName| {
         let servers = fleet.pools.get(*name).map(|pool| pool.servers.as_slice());
         servers.is_some_and(|servers| servers.iter().any(|server| server.group == *group))
     };
     let pools = fleet.pool_settings.keys().filter(serves);
     let pools = pools.filter_map(move |name| fleet.pool_settings.get(name));
-    std::iter::once(&fleet.defaults)
+    [initial.level(), &fleet.defaults]
+        .into_iter()
         .chain(pools)
         .map(|own| own.settings.as_slice())
 }
@@ -240,6 +252,7 @@ mod tests {
             present: present.clone(),
             applied: applied.cloned(),
             digests: applied.iter().map(|fleet| fleet.digest()).collect(),
+            initial_defaults: InitialDefaults::default(),
         }
     }
 

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, SettingSpec, TABLE};
-use cfgserver_model::{CollectMap, Group, GroupConfig, GroupName, Setting, SettingOverrides, Timestamp, ValueChange};
+use cfgserver_model::{
+    CollectMap, Group, GroupConfig, GroupName, InitialDefaults, Setting, SettingOverrides, Timestamp, ValueChange,
+};
 use cfgserver_protocol::{Fleet, FleetRequest};
 use cfgserver_state::{AppliedGroup, OwnSettingsChange, State};
 
@@ -18,6 +20,8 @@ type SettingsByRow = BTreeMap<&'static str, Vec<Setting>>;
 /// The inheritable settings of a fleet file: defaults and pool settings.
 pub(super) struct FileSettings<'a> {
     fleet: &'a Fleet,
+    /// The cluster's values for what the file does not set.
+    initial: InitialDefaults,
     /// For a partial apply: the file's defaults that the cluster does not have yet.
     carried: SettingOverrides,
     pools_of: BTreeMap<&'a GroupName, Vec<&'a PoolName>>,
@@ -36,29 +40,33 @@ impl<'a> FileSettings<'a> {
             }
         }
         let none = SettingOverrides::default();
+        let initial = state.header().initial_defaults.clone();
         let carried = match request.is_partial() {
-            true => difference(&fleet.defaults, state.defaults().unwrap_or(&none)),
+            true => difference(&fleet.defaults, state.defaults().unwrap_or(&none), &initial),
             false => none,
         };
         Self {
             fleet,
+            initial,
             carried,
             pools_of,
         }
     }
 
     /// Returns the levels of settings that a group inherits according to the file.
-    fn levels(&self, group: &GroupName) -> impl Iterator<Item = &'a [Setting]> {
+    fn levels(&self, group: &GroupName) -> impl Iterator<Item = &[Setting]> {
         let pools = self.pools_of.get(group).into_iter().flatten();
         let pools = pools.filter_map(|name| self.fleet.pool_settings.get(*name));
         let levels = std::iter::once(&self.fleet.defaults).chain(pools);
         levels.map(|level| level.settings.as_slice())
     }
 
-    /// Returns the configuration that a group inherits from the file. If the file sets no quorum,
+    /// Returns the configuration that a group inherits once the file is applied. If the file sets no quorum,
     /// that of `known` is kept.
     fn inherited(&self, group: &GroupName, known: &GroupConfig) -> GroupConfig {
-        settings::inherited(known, self.levels(group))
+        let mut levels = vec![self.initial.level().settings.as_slice()];
+        levels.extend(self.levels(group));
+        settings::inherited(known, levels.into_iter())
     }
 
     /// Returns the configuration of a group that has yet to be created.
@@ -319,15 +327,15 @@ fn in_config(config: &GroupConfig) -> SettingsByRow {
 }
 
 /// Returns the settings of `wanted` that differ from `present`. Removed settings revert to their
-/// built-in defaults, except the quorum: with its default, a single partitioned node could start a
-/// failover.
-fn difference(wanted: &SettingOverrides, present: &SettingOverrides) -> SettingOverrides {
+/// initial or built-in defaults, except the quorum: with its default, a single partitioned node could
+/// start a failover.
+fn difference(wanted: &SettingOverrides, present: &SettingOverrides, initial: &InitialDefaults) -> SettingOverrides {
     let (new, old) = (rows(&wanted.settings), rows(&present.settings));
-    let built_in = in_config(&GroupConfig::default());
+    let unset = in_config(&initial.config());
     let names: BTreeSet<_> = new.keys().chain(old.keys()).copied().collect();
     let differing = names.into_iter().filter(|name| new.get(name) != old.get(name));
     let differing = differing.filter(|name| new.contains_key(name) || *name != settings::QUORUM.name);
-    let values = differing.filter_map(|name| new.get(name).or_else(|| built_in.get(name)));
+    let values = differing.filter_map(|name| new.get(name).or_else(|| unset.get(name)));
     let redis = wanted
         .redis
         .iter()
@@ -364,6 +372,10 @@ mod tests {
             let syncs = syncs.map(Setting::ParallelSyncs);
             SettingOverrides::from([Setting::DownAfterMs(ms)].into_iter().chain(syncs).collect::<Vec<_>>())
         };
+        let initial = InitialDefaults::recommended();
+        let removed = difference(&SettingOverrides::default(), &own(1, None), &initial);
+        assert_eq!(removed.settings, [Setting::DownAfterMs(5_000)], "the initial value");
+        let difference = |wanted: &_, present: &_| difference(wanted, present, &InitialDefaults::default());
         assert!(difference(&own(1, Some(2)), &own(1, Some(2))).is_empty());
         assert_eq!(difference(&own(1, None), &own(2, None)), own(1, None));
         let without = difference(&own(1, None), &own(1, Some(2)));

@@ -218,6 +218,7 @@ mod tests {
         let mut state = State::default();
         let command = Command::Found {
             protected: false,
+            defaults: Default::default(),
             level: 0,
             cluster: ClusterId("c".into()),
         };

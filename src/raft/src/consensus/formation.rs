@@ -13,9 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cfgserver_io::lock;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{ClusterId, Node, NodeId, is_default};
-use cfgserver_state::LEVEL;
+use cfgserver_model::{ClusterId, InitialDefaults, Node, NodeId, is_default};
+use cfgserver_state::{INITIAL_DEFAULTS_LEVEL, LEVEL};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -44,6 +45,9 @@ pub(super) struct BootstrapStatus {
     /// report it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) level: u32,
+    /// The defaults that the node's options give a new cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) defaults: InitialDefaults,
 }
 
 /// How a probed node is waiting to get into a cluster, if at all.
@@ -118,6 +122,7 @@ impl ConsensusCore {
                 ClusterJoinMode::Join => ReportedJoinState::Adoption,
             },
             level: LEVEL,
+            defaults: self.initial_defaults.clone(),
         })
     }
 
@@ -209,6 +214,7 @@ impl ConsensusCore {
             (*id, address, answer)
         });
         let mut nodes = BTreeMap::from([(self.me, self.node.clone())]);
+        let mut wishes = BTreeMap::from([(self.me, (LEVEL, self.initial_defaults.clone()))]);
         let mut missing = BTreeMap::new();
         let mut refusals = Vec::new();
         for (id, address, answer) in join_all(questions).await {
@@ -226,6 +232,7 @@ impl ConsensusCore {
                     {
                         return Err(BootstrapBlocker::Refused(reason));
                     }
+                    wishes.insert(id, (probed.level, probed.defaults.clone()));
                     match check_founder(&probed, address, founders) {
                         Ok(()) => _ = nodes.insert(id, probed.node),
                         Err(reason) => _ = missing.insert(id, reason),
@@ -240,6 +247,11 @@ impl ConsensusCore {
         if !missing.is_empty() {
             return Err(BootstrapBlocker::Nodes(missing));
         }
+        let defaults = agreed_defaults(&wishes);
+        if lowest && wishes.values().any(|(_, wish)| *wish != defaults) {
+            warn!(target: "cfgserver::raft", used = %defaults, "the bootstrap peers differ in initial-defaults");
+        }
+        *lock(&self.agreed_defaults) = defaults;
         if lowest {
             self.form(founders, nodes).await
         } else {
@@ -280,6 +292,16 @@ impl ConsensusCore {
     }
 }
 
+/// Returns the initial defaults of a new cluster, given each peer's feature level and option: those of the lowest id that
+/// has any. With a peer that would ignore them, and so compute another state, there are none.
+fn agreed_defaults(wishes: &BTreeMap<NodeId, (u32, InitialDefaults)>) -> InitialDefaults {
+    if wishes.values().any(|(level, _)| *level < INITIAL_DEFAULTS_LEVEL) {
+        return InitialDefaults::default();
+    }
+    let mut all = wishes.values().map(|(_, defaults)| defaults);
+    all.find(|defaults| !defaults.is_empty()).cloned().unwrap_or_default()
+}
+
 /// Why the cluster could not be bootstrapped in this round.
 enum BootstrapBlocker {
     /// These peers are unreachable or not ready. May be transient.
@@ -296,5 +318,24 @@ fn check_founder(probed: &BootstrapStatus, address: &str, founders: &BTreeMap<No
         }
         ReportedJoinState::Nothing => Err(format!("the node at {address} is bootstrapping its own cluster")),
         ReportedJoinState::Adoption => Err(format!("the node at {address} was started with --join")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_id_with_initial_defaults_decides_unless_a_peer_is_too_old() {
+        let (none, usual) = (InitialDefaults::default(), InitialDefaults::recommended());
+        let other: InitialDefaults = "down-after-milliseconds=700".parse().unwrap();
+        let mut wishes = BTreeMap::from([
+            (1, (LEVEL, none.clone())),
+            (2, (LEVEL, usual.clone())),
+            (3, (LEVEL, other)),
+        ]);
+        assert_eq!(agreed_defaults(&wishes), usual);
+        wishes.insert(1, (INITIAL_DEFAULTS_LEVEL - 1, none.clone()));
+        assert_eq!(agreed_defaults(&wishes), none);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_io::watchdog::Pulse;
-use cfgserver_model::{CollectMap, Instant, NodeId, ProtectionWish};
+use cfgserver_model::{CollectMap, InitialDefaults, Instant, NodeId, ProtectionWish};
 use cfgserver_state::{Command, LEVEL, PROTECTION_LEVEL};
 use futures_util::future::{BoxFuture, join_all};
 use openraft::ServerState;
@@ -207,10 +207,15 @@ impl ConsensusCore {
         let may_be_dropped = repeats_protection && header.level < PROTECTION_LEVEL;
         let is_untold = header.cluster.is_none() || (protected && (!header.protected || may_be_dropped));
         let cluster = self.local.cluster().filter(|_| is_untold)?;
+        let defaults = match header.cluster {
+            None => lock(&self.agreed_defaults).clone(),
+            Some(_) => InitialDefaults::default(),
+        };
         Some(Command::Found {
             cluster,
             level: LEVEL,
             protected,
+            defaults,
         })
     }
 

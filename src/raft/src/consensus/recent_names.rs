@@ -90,9 +90,14 @@ fn is_recent(then: Instant, now: Instant) -> bool {
 
 /// Returns the command that recreates a removed group as it was, with `changed` applied.
 pub(super) fn recreate_command(group: &Group, changed: &[Setting]) -> Command {
+    let mut own = match group.own.names {
+        // An own value stays one even if it equals the built-in value: the group would inherit another.
+        Some(_) => settings::all(&group.config),
+        None => settings::changes(&group.config),
+    };
+    own.retain(|setting| group.own.has(settings::row(setting).name));
     // Leave the quorum out of the settings: `Configure` has a separate field for it.
-    let own = settings::changes(&group.config).into_iter();
-    let own = own.filter(|setting| !matches!(setting, Setting::Quorum(_)));
+    let own = own.into_iter().filter(|setting| !matches!(setting, Setting::Quorum(_)));
     Command::Configure {
         name: group.name.clone(),
         primary: group.primary,
@@ -105,8 +110,8 @@ pub(super) fn recreate_command(group: &Group, changed: &[Setting]) -> Command {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use cfgserver_model::{GroupConfig, GroupMode, Timestamp};
-    use cfgserver_state::{CommandOutcome, Entry, State, apply};
+    use cfgserver_model::{ClusterId, GroupConfig, GroupMode, InitialDefaults, Timestamp};
+    use cfgserver_state::{CommandOutcome, Entry, LEVEL, State, apply};
 
     use super::*;
 
@@ -194,6 +199,28 @@ mod tests {
         lately.record_removal(name(), None, Instant(FORGET_EVERY_MS));
         lately.record_monitor(GroupName::new("users").unwrap(), Instant(FORGET_EVERY_MS + SEQUENCE_MS));
         assert_eq!(lately.names.len(), 1);
+    }
+
+    #[test]
+    fn a_group_that_is_monitored_again_owns_and_inherits_the_same_settings() {
+        let mut state = State::default();
+        let found = Command::Found {
+            cluster: ClusterId("c".into()),
+            level: LEVEL,
+            protected: false,
+            defaults: InitialDefaults::recommended(),
+        };
+        run(&mut state, found);
+        run(&mut state, recreate_command(&group(), &[Setting::DownAfterMs(30_000)]));
+        let before = state.group_named("orders").unwrap().clone();
+        run(&mut state, Command::Remove { name: name() });
+        run(&mut state, recreate_command(&before, &[]));
+        let after = state.group_named("orders").unwrap();
+        assert_eq!(
+            (after.config.down_after_ms, after.config.refused_after_ms),
+            (30_000, 1_000)
+        );
+        assert_eq!(after.own.names, before.own.names);
     }
 
     #[test]

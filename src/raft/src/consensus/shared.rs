@@ -13,7 +13,8 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::locks::Checked;
 use cfgserver_model::release::Release;
 use cfgserver_model::{
-    CollectMap, DurationMs, Instant, Node, NodeId, NodeProtection, NodeRole, NodeWarnings, RequestedBy, Term,
+    CollectMap, DurationMs, InitialDefaults, Instant, Node, NodeId, NodeProtection, NodeRole, NodeWarnings,
+    RequestedBy, Term,
 };
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
@@ -68,6 +69,10 @@ pub(crate) struct ConsensusCore {
     pub(super) members_by: Mutex<RequestedBy>,
     pub(super) handovers: Handovers,
     pub(super) protection: NodeProtection,
+    /// The defaults that this node's options give a new cluster.
+    pub(super) initial_defaults: InitialDefaults,
+    /// The defaults that the new cluster gets: this node's, until all initial peers have reported theirs.
+    pub(super) agreed_defaults: Mutex<InitialDefaults>,
     /// Group names that were removed or monitored within the last few seconds.
     pub(super) recent_names: Arc<Mutex<RecentGroupNames>>,
     pub(super) name_locks: GroupNameLocks,

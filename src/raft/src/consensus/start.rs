@@ -12,7 +12,7 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_io::watch;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Node, NodeId, NodeProtection, NodeRole};
+use cfgserver_model::{InitialDefaults, Node, NodeId, NodeProtection, NodeRole};
 use futures_util::future::join_all;
 use tracing::{info, warn};
 
@@ -31,7 +31,7 @@ use super::shared::{ClusterJoinMode, ConsensusCore, Contacts};
 use super::state_machine::{StateMachine, StoredStateMachine};
 use super::tuning::Tuning;
 use super::types::RaftNode;
-use crate::peers::{Acceptor, CallError, HandshakeRefusal, LinkParts, Links, LocalPeerIdentity, Secret};
+use crate::peers::{Acceptor, CallError, HandshakeRefusal, LinkParts, Links, LocalPeerIdentity, PeerNames, Secret};
 use crate::storage::{MetaKey, Store};
 
 /// Configuration and dependencies for starting a Raft node.
@@ -53,6 +53,8 @@ pub struct StartOptions {
     pub tls: Option<TlsClient>,
     pub tuning: Tuning,
     pub protection: NodeProtection,
+    /// The defaults for a cluster that this node bootstraps.
+    pub initial_defaults: InitialDefaults,
 }
 
 /// How an empty Raft node bootstraps or joins a cluster.
@@ -109,6 +111,7 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
         runtime: runtime.handle().clone(),
         round_trip: options.tuning.round_trip,
         tls: options.tls.clone(),
+        names: PeerNames::default(),
     });
     let node = Node {
         address: advertise,
@@ -174,6 +177,8 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
         members_by: Mutex::default(),
         handovers: Handovers::default(),
         protection: options.protection,
+        agreed_defaults: Mutex::new(options.initial_defaults.clone()),
+        initial_defaults: options.initial_defaults,
         recent_names: lately,
         name_locks: GroupNameLocks::default(),
     });

@@ -141,6 +141,11 @@ impl InboundPeerConnection {
             Ok(Err(HandshakeError::Io(error))) => return Err(error),
             Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "handshake timed out")),
         };
+        if greeted.in_cluster
+            && let Ok(from) = stream.peer_addr()
+        {
+            self.local.set_origin(greeted.from, from.ip().to_canonical());
+        }
         let caller = Caller {
             id: greeted.from,
             in_cluster: greeted.in_cluster,

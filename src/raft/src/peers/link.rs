@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use cfgserver_io::net::{self, Stream};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::{TlsClient, TlsError};
 use cfgserver_model::resp::{Reply, encode_request};
-use cfgserver_model::{ClusterId, Instant, NodeId};
+use cfgserver_model::{ClusterId, HostPort, Instant, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime;
 use tokio::sync::{mpsc, oneshot};
@@ -24,13 +25,15 @@ use tracing::{debug, warn};
 
 use super::codec::PeerReplyDecoder;
 use super::handshake::{self, HandshakeError, HandshakeRefusal};
-use super::{Call, LocalPeerIdentity, RoundTrip};
+use super::{Call, LocalPeerIdentity, PeerNames, RoundTrip};
 
 // These timeouts are for the default round trip. [`RoundTrip`] scales them for longer ones.
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Timeout for connecting plus the handshake, which together take three round trips.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(2_000);
+/// How long a peer's name may take to resolve before its last address is tried meanwhile.
+const LOOKUP_HEAD_START_MS: u64 = 50;
 /// After a failed connection attempt, requests fail immediately for this long.
 const RECONNECT_BACKOFF_MS: u64 = 50;
 /// Maximum number of in-flight requests per connection. Further ones wait in the queue.
@@ -124,10 +127,7 @@ impl Link {
         let (jobs, inbox) = mpsc::channel(QUEUE);
         let address: Arc<str> = address.into();
         let wire = PeerLinkTask {
-            local: parts.local.clone(),
-            clock: parts.clock,
-            round_trip: parts.round_trip,
-            tls: parts.tls.clone(),
+            parts: parts.clone(),
             to,
             address: address.clone(),
             purpose,
@@ -194,6 +194,7 @@ pub struct LinkParts {
     pub round_trip: RoundTrip,
     /// How to connect to other nodes by TLS; `None` for plain connections.
     pub tls: Option<TlsClient>,
+    pub names: PeerNames,
 }
 
 /// The links of this node, one per node and purpose.
@@ -273,10 +274,7 @@ impl Links {
 
 /// The task behind a link: connects, sends queued requests and dispatches replies.
 struct PeerLinkTask {
-    local: Arc<LocalPeerIdentity>,
-    clock: Clock,
-    round_trip: RoundTrip,
-    tls: Option<TlsClient>,
+    parts: LinkParts,
     to: Option<NodeId>,
     address: Arc<str>,
     purpose: LinkPurpose,
@@ -292,7 +290,7 @@ impl PeerLinkTask {
         let mut failed: Option<(Instant, CallError)> = None;
         while let Some(job) = jobs.recv().await {
             if let Some((at, error)) = &failed
-                && self.clock.now().since(*at) < RECONNECT_BACKOFF_MS
+                && self.parts.clock.now().since(*at) < RECONNECT_BACKOFF_MS
             {
                 _ = job.answer.send(Err(error.clone()));
                 continue;
@@ -306,14 +304,14 @@ impl PeerLinkTask {
                 }
                 Err(error) => {
                     _ = job.answer.send(Err(error.clone()));
-                    failed = Some((self.clock.now(), error));
+                    failed = Some((self.parts.clock.now(), error));
                 }
             }
         }
     }
 
     async fn connect(&mut self) -> Result<Stream, CallError> {
-        match tokio::time::timeout(self.round_trip.scale(HANDSHAKE_TIMEOUT), self.greet()).await {
+        match tokio::time::timeout(self.parts.round_trip.scale(HANDSHAKE_TIMEOUT), self.greet()).await {
             Ok(Ok(stream)) => {
                 (self.logged, self.logged_fault) = (None, None);
                 Ok(stream)
@@ -342,9 +340,70 @@ impl PeerLinkTask {
     }
 
     async fn greet(&self) -> Result<Stream, HandshakeError> {
-        let limit = self.round_trip.scale(CONNECT_TIMEOUT);
-        let mut stream = net::connect_with_tls(self.tls.as_ref(), &self.address, limit).await?;
-        handshake::call(&mut stream, &self.local, self.to).await?;
+        if let Ok(name) = self.address.parse::<HostPort>()
+            && name.ip().is_none()
+        {
+            return self.greet_by_name(&name).await;
+        }
+        let limit = self.parts.round_trip.scale(CONNECT_TIMEOUT);
+        let mut stream = net::connect_with_tls(self.parts.tls.as_ref(), &self.address, limit).await?;
+        handshake::call(&mut stream, &self.parts.local, self.to).await?;
+        Ok(stream)
+    }
+
+    /// Connects to where `name` resolves, or to the peer's last address if the resolver fails or is slow.
+    async fn greet_by_name(&self, name: &HostPort) -> Result<Stream, HandshakeError> {
+        let last = self.last_addresses(&name.host);
+        let lookup = self.parts.names.look_up(&name.host, &self.parts);
+        if last.is_empty() {
+            let found = lookup.answer.await.map_err(io::Error::other)?;
+            return self.greet_at(&found, name.port).await;
+        }
+        let found = async {
+            match lookup.answer.clone().await {
+                Ok(found) => found,
+                Err(_) => std::future::pending().await,
+            }
+        };
+        let at_last = async {
+            let left_ms = lookup.started.plus(LOOKUP_HEAD_START_MS).since(self.parts.clock.now());
+            _ = tokio::time::timeout(Duration::from_millis(left_ms), lookup.answer.clone()).await;
+            self.greet_at(&last, name.port).await
+        };
+        let refusal = tokio::select! {
+            biased;
+            found = found => return self.greet_at(&found, name.port).await,
+            greeted = at_last => match greeted {
+                Err(HandshakeError::Refused(refusal)) => refusal,
+                greeted => return greeted,
+            },
+        };
+        // A refusal can make this node exit, so it counts only at a current address: another node may have the last one now.
+        match lookup.answer.await {
+            Ok(found) => self.greet_at(&found, name.port).await,
+            Err(error) => Err(io::Error::other(format!("{error}; refused at the last address: {refusal}")).into()),
+        }
+    }
+
+    /// Returns where the peer was last known to be. Empty if the handshake could not tell it from another node.
+    fn last_addresses(&self, host: &str) -> Vec<IpAddr> {
+        let Some(id) = self.to else {
+            return Vec::new();
+        };
+        let resolved = self.parts.names.last_addresses(host);
+        // A one-off link may be checking a new name for the peer, which must resolve.
+        if resolved.is_empty() && self.purpose != LinkPurpose::OneOff {
+            // This node may have started during a DNS outage.
+            return Vec::from_iter(self.parts.local.origin_of(id));
+        }
+        resolved
+    }
+
+    async fn greet_at(&self, ips: &[IpAddr], port: u16) -> Result<Stream, HandshakeError> {
+        let addresses = Vec::from_iter(ips.iter().map(|ip| SocketAddr::new(*ip, port)));
+        let limit = self.parts.round_trip.scale(CONNECT_TIMEOUT);
+        let mut stream = net::connect_resolved(self.parts.tls.as_ref(), &self.address, &addresses, limit).await?;
+        handshake::call(&mut stream, &self.parts.local, self.to).await?;
         Ok(stream)
     }
 
@@ -381,7 +440,7 @@ impl PeerLinkTask {
         self.next_number += 1;
         let (name, digits) = (job.call.name().as_bytes(), number.to_string());
         encode_request(&[name, digits.as_bytes(), &job.body], &mut flight.out);
-        flight.waiting.insert(number, (self.clock.now(), job.answer));
+        flight.waiting.insert(number, (self.parts.clock.now(), job.answer));
     }
 
     async fn carry(
@@ -400,7 +459,7 @@ impl PeerLinkTask {
                     if read? == 0 {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
-                    flight.received_at = self.clock.now();
+                    flight.received_at = self.parts.clock.now();
                     while let Some(reply) = answers.decode(&mut input)? {
                         flight.receive(reply)?;
                     }
@@ -411,12 +470,12 @@ impl PeerLinkTask {
                 },
                 written = writer.write_buf(&mut flight.out), if !flight.out.is_empty() => { written?; }
                 () = tokio::time::sleep(STALL_TICK), if !flight.waiting.is_empty() => {
-                    let now = self.clock.now();
+                    let now = self.parts.clock.now();
                     let silent_ms = flight.silent_ms(now);
-                    if silent_ms > self.round_trip.scale_ms(self.purpose.stall_ms()) {
+                    if silent_ms > self.parts.round_trip.scale_ms(self.purpose.stall_ms()) {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));
                     }
-                    let slow_ms = self.round_trip.scale_ms(SLOW_MS);
+                    let slow_ms = self.parts.round_trip.scale_ms(SLOW_MS);
                     if silent_ms > slow_ms && now.since(flight.pinged_at) > slow_ms {
                         flight.pinged_at = now;
                         let (answer, _) = oneshot::channel();
@@ -486,6 +545,7 @@ mod tests {
             runtime: runtime::Handle::current(),
             round_trip: RoundTrip::default(),
             tls: None,
+            names: PeerNames::default(),
         };
         let link = Link::open(&parts, Some(2), &address, LinkPurpose::Votes);
         let call = link.call(Call::Votes, vec![0; 1 << 20], Duration::from_secs(30));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Mutex;
 
 use cfgserver_io::{Guard, lock};
@@ -60,6 +61,8 @@ struct KnownPeers {
     cluster: Option<ClusterId>,
     incarnations: BTreeMap<NodeId, String>,
     removed: BTreeSet<NodeId>,
+    /// The address from which each member last connected to this node.
+    origins: BTreeMap<NodeId, IpAddr>,
     /// Index of the key to use for the first proof in the next handshake.
     first_key: usize,
 }
@@ -90,6 +93,7 @@ impl LocalPeerIdentity {
     /// checked.
     pub fn set_nodes(&self, incarnations: BTreeMap<NodeId, String>, removed: BTreeSet<NodeId>) {
         let mut known = self.known();
+        known.origins.retain(|id, _| incarnations.contains_key(id));
         known.incarnations = incarnations;
         known.removed = removed;
     }
@@ -101,6 +105,19 @@ impl LocalPeerIdentity {
 
     pub fn is_removed(&self, id: NodeId) -> bool {
         self.known().removed.contains(&id)
+    }
+
+    /// Records where a member has connected from, once it has passed the handshake.
+    pub(super) fn set_origin(&self, id: NodeId, ip: IpAddr) {
+        let mut known = self.known();
+        if known.incarnations.contains_key(&id) {
+            known.origins.insert(id, ip);
+        }
+    }
+
+    /// Returns the address from which a member last connected to this node.
+    pub(super) fn origin_of(&self, id: NodeId) -> Option<IpAddr> {
+        self.known().origins.get(&id).copied()
     }
 
     /// Returns the HMAC keys: each form of the current secret, then of the previous one.

@@ -436,6 +436,7 @@ fn header(found: &mut ChangeCollector, old: &StateHeader, new: &StateHeader, now
         level: _,
         founded: _,
         protected: _,
+        initial_defaults: _,
         revision: _,
         now: _,
         next_group: _,

@@ -317,6 +317,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
         },
         _ => Command::Found {
             protected: false,
+            defaults: Default::default(),
             level: 0,
             cluster: ClusterId(choices.text(8).into()),
         },

@@ -20,6 +20,7 @@ pub(super) fn gives_one_plan(bytes: &[u8]) {
         cluster: "c".to_owned(),
         electorate: 3,
         runs_scripts: true,
+        has_initial_defaults: false,
         groups: BTreeMap::new(),
     };
     let plan = ImportPlan::new(&source, &present, &ImportOptions::default());

@@ -284,3 +284,20 @@ fn only_the_groups_that_are_asked_for_are_planned() {
         ["a-2", "b"]
     );
 }
+
+#[test]
+fn a_new_group_keeps_the_timings_of_sentinel_in_a_cluster_with_initial_defaults() {
+    let with_defaults = |cluster| ClusterState {
+        has_initial_defaults: true,
+        ..cluster
+    };
+    let options = ImportOptions::default();
+    let plan = ImportPlan::new(&parsed(ONE), &with_defaults(empty(3)), &options);
+    let request = plan.groups[0].requests().concat().join(" ");
+    for timing in ["down-after-milliseconds 30000", "refused-after-milliseconds 0"] {
+        assert!(request.contains(timing), "{request}");
+    }
+    // The import of an exported file must change nothing, although that file cannot have the setting.
+    let opted_in = with_defaults(having("a", "10.0.0.1:6379", &[("refused-after-milliseconds", "1000")]));
+    assert_eq!(change(&export(&opted_in), &opted_in, &options), ImportChange::Nothing);
+}

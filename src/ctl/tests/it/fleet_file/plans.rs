@@ -10,7 +10,8 @@ use cfgserver_maintenance::planned_work::{JoinRequirements, JoiningInstanceInfo}
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
-    Address, AutoFailover, ClusterId, GroupName, InstanceInfo, Member, RunId, ServerRelease, Setting, Timestamp,
+    Address, AutoFailover, ClusterId, GroupName, InitialDefaults, InstanceInfo, Member, RunId, ServerRelease, Setting,
+    Timestamp,
 };
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::proxies::AllowlistSupport;
@@ -59,6 +60,10 @@ impl Cluster {
     }
 
     pub(super) fn of_level(level: u32) -> Self {
+        Self::bootstrapped(level, InitialDefaults::default())
+    }
+
+    pub(super) fn bootstrapped(level: u32, defaults: InitialDefaults) -> Self {
         let mut cluster = Self {
             state: State::default(),
             instances: BTreeMap::new(),
@@ -73,6 +78,7 @@ impl Cluster {
         };
         cluster.done(Command::Found {
             protected: false,
+            defaults,
             level: 0,
             cluster: ClusterId("7f3a91c2aaaa".into()),
         });

@@ -1,12 +1,12 @@
 //! Settings that groups inherit, and own ones: what a plan shows, and what becomes of changes by hand.
 
 use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, to_toml};
-use cfgserver_maintenance::fleet::current_fleet;
+use cfgserver_maintenance::fleet::{KnownFleet, current_fleet};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{GroupName, Setting};
+use cfgserver_model::{GroupName, InitialDefaults, Setting};
 use cfgserver_protocol::{Fleet, FleetRequest};
 use cfgserver_state::testing::nodes;
-use cfgserver_state::{Command, FleetChange, SettingSource};
+use cfgserver_state::{Command, FleetChange, LEVEL, SettingSource};
 
 use super::good;
 use super::plans::{Cluster, FLEET, request};
@@ -64,6 +64,50 @@ fn a_default_reaches_the_groups_that_have_no_value_of_their_own() {
         (plan.changes.len(), plan.kept.len(), change),
         (0, 0, FleetChange::default())
     );
+}
+
+#[test]
+fn a_file_overrides_the_initial_defaults_and_never_deletes_them() {
+    let mut cluster = Cluster::bootstrapped(LEVEL, InitialDefaults::recommended());
+    cluster.apply(FLEET);
+    assert_eq!(down_after(&cluster, "sigma-server001"), 5_000);
+    let exported = to_toml(&current_fleet(&cluster.state));
+    assert!(!exported.contains("-after-"), "{exported}");
+    for file in [FLEET, &exported] {
+        let text = shown(&cluster, &request(file));
+        assert!(!text.contains("-after-"), "{text}");
+    }
+    for (file, change, ms) in [
+        (with_defaults(30_000), "5000 -> 30000", 30_000),
+        (FLEET.to_owned(), "30000 -> 5000", 5_000),
+    ] {
+        let text = shown(&cluster, &request(&file));
+        let line = format!("~ defaults: down-after-milliseconds {change}\n    2 groups change\n");
+        assert!(text.contains(&line), "{text}");
+        cluster.apply(&file);
+        let config = &cluster.state.group_named("sigma-server001").unwrap().config;
+        assert_eq!((config.down_after_ms, config.refused_after_ms), (ms, 1_000));
+    }
+}
+
+#[test]
+fn a_plan_without_groups_shows_the_initial_default_that_the_file_replaces() {
+    let mut cluster = Cluster::bootstrapped(LEVEL, InitialDefaults::recommended());
+    cluster.apply("[defaults]\nparallel-syncs = 2");
+    let text = shown(&cluster, &request("[defaults]\ndown-after-milliseconds = 3000"));
+    assert!(text.contains("down-after-milliseconds 5000 -> 3000"), "{text}");
+}
+
+#[test]
+fn the_built_in_value_set_by_hand_differs_from_an_initial_default() {
+    let mut cluster = Cluster::bootstrapped(LEVEL, InitialDefaults::recommended());
+    cluster.apply(FLEET);
+    set(&mut cluster, "sigma-server002", Setting::DownAfterMs(30_000));
+    let text = shown(&cluster, &request(FLEET));
+    assert!(text.contains("down-after-milliseconds 5000 -> 30000"), "{text}");
+    let updated = KnownFleet::of(&cluster.state).desired_state(&good(FLEET).fleet);
+    let own = &updated.groups[&name("sigma-server002")].own.settings;
+    assert!(own.contains(&Setting::DownAfterMs(30_000)), "{own:?}");
 }
 
 #[test]

@@ -137,6 +137,7 @@ impl ConstructedFleet {
         let cluster = ClusterId("7f3a91c2".repeat(4).into());
         fleet.done(Command::Found {
             protected: false,
+            defaults: Default::default(),
             cluster,
             level: 0,
         });

@@ -78,6 +78,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
         let commands = [
             Command::Found {
                 protected: false,
+                defaults: Default::default(),
                 level: 0,
                 cluster: ClusterId("cluster".into()),
             },

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Author, ClusterId, LossCount, LostWrites, NodeLostWritesFile, RequestedBy, Timestamp, WriteLoss,
+    Author, ClusterId, InitialDefaults, LossCount, LostWrites, NodeLostWritesFile, RequestedBy, Timestamp, WriteLoss,
 };
 use cfgserver_state::{
     AppliedFile, ChangedValue, Command, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, State, StateHeader,
@@ -27,9 +27,31 @@ pub(super) fn by() -> RequestedBy {
 pub(super) fn found() -> Command {
     Command::Found {
         protected: false,
+        defaults: Default::default(),
         cluster: ClusterId("0011".into()),
         level: 3,
     }
+}
+
+#[test]
+fn initial_defaults_keep_their_bytes() {
+    let mut book = Book::new(
+        "initial-defaults.txt",
+        "The entry and the header of a cluster with initial defaults: a format byte, then MessagePack.",
+    );
+    let found = Command::Found {
+        protected: true,
+        defaults: InitialDefaults::recommended(),
+        cluster: ClusterId("0011".into()),
+        level: 10,
+    };
+    super::record(&mut book, "found", &super::values::normal(found));
+    let header = StateHeader {
+        initial_defaults: InitialDefaults::recommended(),
+        ..header()
+    };
+    super::record(&mut book, "header", &header);
+    book.close();
 }
 
 fn changed() -> HistoryEvent {

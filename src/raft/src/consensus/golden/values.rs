@@ -263,6 +263,7 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::Found {
             protected: false,
+            defaults: Default::default(),
             level: 0,
             cluster: ClusterId("0011".into()),
         },

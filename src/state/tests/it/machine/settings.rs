@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{AutoFailover, FailoverKind, Setting, Timestamp};
+use cfgserver_model::{AutoFailover, ClusterId, FailoverKind, InitialDefaults, Setting, Timestamp};
 use cfgserver_state::testing::nodes;
-use cfgserver_state::{Command, Rejection, SharedSetting, State};
+use cfgserver_state::{Command, INITIAL_DEFAULTS_LEVEL, LEVEL, Rejection, SharedSetting, State};
 
 use super::{TestedState, at, kinds, monitor, name};
 
@@ -186,4 +186,60 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
     world.done(set(vec![Setting::Automatic(AutoFailover::Off)]));
     let asked = open(&world, FailoverKind::Operator);
     world.done(asked);
+}
+
+fn found(defaults: InitialDefaults) -> Command {
+    Command::Found {
+        cluster: ClusterId("c".into()),
+        level: LEVEL,
+        protected: false,
+        defaults,
+    }
+}
+
+/// Returns down-after of the group `g`, and where it comes from.
+fn down_after(world: &TestedState) -> (u64, String) {
+    let group = world.group("g");
+    let source = world.state.source(&group, &cfgserver_model::settings::DOWN_AFTER);
+    (group.config.down_after_ms, source.to_string())
+}
+
+#[test]
+fn the_first_group_inherits_the_initial_defaults_unless_it_has_its_own_value() {
+    let mut world = TestedState::default();
+    world.done(found(InitialDefaults::recommended()));
+    assert_eq!(world.state.header().level, INITIAL_DEFAULTS_LEVEL);
+    world.done(monitor("g", 1, 2));
+    assert_eq!(down_after(&world), (5_000, "initial-defaults".to_owned()));
+    assert_eq!(world.group("g").config.refused_after_ms, 1_000);
+    world.done(set(vec![Setting::DownAfterMs(30_000)]));
+    assert_eq!(down_after(&world), (30_000, "own".to_owned()));
+    world.done(set(vec![Setting::Inherit("down-after-milliseconds".into())]));
+    assert_eq!(down_after(&world), (5_000, "initial-defaults".to_owned()));
+}
+
+#[test]
+fn a_group_from_before_the_bootstrap_entry_gets_the_initial_defaults() {
+    let mut world = TestedState::default();
+    world.done(Command::Raise { level: 3 });
+    world.done(monitor("g", 1, 2));
+    world.done(found(InitialDefaults::recommended()));
+    assert_eq!(down_after(&world).0, 5_000);
+}
+
+#[test]
+fn only_the_first_bootstrap_entry_sets_initial_defaults_and_a_recovery_keeps_them() {
+    let (none, some) = (InitialDefaults::default(), InitialDefaults::recommended());
+    for (first, second, level) in [(&none, &some, 1), (&some, &none, INITIAL_DEFAULTS_LEVEL)] {
+        let mut world = TestedState::default();
+        world.done(found(first.clone()));
+        world.done(found(second.clone()));
+        assert_eq!(
+            world.state.header().level,
+            level,
+            "a raised level ends the rollback period"
+        );
+        let recovered = world.state.rebootstrapped(1, Timestamp(9));
+        assert_eq!(recovered.header().initial_defaults, *first);
+    }
 }
