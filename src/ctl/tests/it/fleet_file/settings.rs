@@ -79,7 +79,11 @@ fn a_file_overrides_the_initial_defaults_and_never_deletes_them() {
     }
     for (file, change, ms) in [
         (with_defaults(30_000), "5000 -> 30000", 30_000),
-        (FLEET.to_owned(), "30000 -> 5000", 5_000),
+        (
+            format!("[defaults]\nparallel-syncs = 1\n{FLEET}"),
+            "30000 -> 5000",
+            5_000,
+        ),
     ] {
         let text = shown(&cluster, &request(&file));
         let line = format!("~ defaults: down-after-milliseconds {change}\n    2 groups change\n");
