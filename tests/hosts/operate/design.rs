@@ -32,6 +32,10 @@ pub(crate) const ACCEPT_LOSS_MS: u64 = 10_000;
 /// The group setting that protects the writes that `WAIT` has confirmed.
 pub(crate) const CONFIRMING_REPLICAS: &str = "confirming-replicas";
 
+/// The timings of the few groups that do not inherit the cluster's.
+pub(crate) const OWN_TIMINGS: [(&str, u64); 2] =
+    [("down-after-milliseconds", 1_500), ("refused-after-milliseconds", 0)];
+
 /// What a group is made of.
 pub(crate) struct Design {
     pub(crate) name: &'static str,
@@ -44,6 +48,8 @@ pub(crate) struct Design {
     pub(crate) has_names: bool,
     /// A failover waits only [`ACCEPT_LOSS_MS`] for instances with more data.
     pub(crate) has_short_wait: bool,
+    /// The group has [`OWN_TIMINGS`].
+    pub(crate) has_own_timings: bool,
     /// It has [`CONFIRMING_REPLICAS`] 1. Not with a short wait: a replica that is given up is exempt from the promises.
     pub(crate) protects_writes: bool,
     /// Its instances run under `cfgserver run`, and its client writes through their forwarders.
@@ -60,6 +66,7 @@ const fn design(name: &'static str, release: Release, size: usize) -> Design {
         has_log: false,
         has_names: false,
         has_short_wait: false,
+        has_own_timings: false,
         protects_writes: false,
         is_supervised: false,
     }
@@ -79,6 +86,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
     },
     Design {
         has_short_wait: true,
+        has_own_timings: true,
         ..design("orders-4", Release::Valkey8, 3)
     },
     Design {
@@ -88,6 +96,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
     Design {
         is_secret: true,
         protects_writes: true,
+        has_own_timings: true,
         ..design("sessions-2", Release::Redis6, 3)
     },
     Design {
@@ -115,6 +124,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
     Design {
         has_log: true,
         is_secret: true,
+        has_own_timings: true,
         ..design("carts", Release::Valkey8, 2)
     },
     Design {

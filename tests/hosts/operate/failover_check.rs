@@ -6,7 +6,7 @@ use super::design;
 use super::run::Run;
 use crate::moment::within;
 
-/// Twenty times down-after.
+/// Six times down-after.
 const REPLACED: Duration = Duration::from_secs(30);
 
 pub(crate) fn kill_a_primary(run: &mut Run) {

@@ -37,7 +37,9 @@ const PROXIES: u8 = 2;
 const FIRST_PORT: u16 = 6_401;
 /// The last number in the address of a keeper, behind those of the hosts in its zone.
 const KEEPER: u8 = 9;
-pub(crate) const DOWN_AFTER_MS: u64 = 1_500;
+/// The defaults of a cluster from `cfgserver init`. No group has a longer down-after.
+pub(crate) const DOWN_AFTER_MS: u64 = 5_000;
+const REFUSED_AFTER_MS: u64 = 1_000;
 /// Nodes know a group that was just made as well as an old one when they have seen each instance again.
 const INFO_EVERY_MS: &str = "2000";
 /// Keys that all groups have: before Redis 7.0, only their number shows that a primary came back with less.
@@ -236,8 +238,6 @@ impl Fleet {
             let zones = quoted(zones.map(|(name, ..)| (*name).to_owned()));
             self.file.regions.insert(region.name().to_owned(), zones);
         }
-        let down_after = ("down-after-milliseconds".to_owned(), DOWN_AFTER_MS.to_string());
-        self.file.defaults.settings.extend([down_after]);
         for (name, distribution) in POOLS {
             let groups = self.groups.iter().filter(|group| group.name.starts_with(name));
             let servers = groups.map(|group| (group.name.clone(), group.name.clone()));
@@ -255,6 +255,10 @@ impl Fleet {
         for design in DESIGNS.iter().filter(|design| design.has_short_wait) {
             let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
             settings.insert(ACCEPT_LOSS.to_owned(), ACCEPT_LOSS_MS.to_string());
+        }
+        for design in DESIGNS.iter().filter(|design| design.has_own_timings) {
+            let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
+            settings.extend(design::OWN_TIMINGS.map(|(name, ms)| (name.to_owned(), ms.to_string())));
         }
         for design in DESIGNS.iter().filter(|design| design.protects_writes) {
             let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
@@ -499,6 +503,7 @@ fn nodes(authority: &Authority) -> Vec<Node> {
     let peers: Vec<String> = (1..=NODES).map(|id| format!("{id}={}:{NODE_PORT}", ip(id))).collect();
     let peers = peers.join(",");
     let ca = authority.ca().display().to_string();
+    let defaults = format!("down-after-milliseconds={DOWN_AFTER_MS},refused-after-milliseconds={REFUSED_AFTER_MS}");
     let node = |id| {
         Node::new(u64::from(id), ip(id), &peers, &secret).with(&[
             "--tls-ca-cert-file",
@@ -507,6 +512,8 @@ fn nodes(authority: &Authority) -> Vec<Node> {
             INFO_EVERY_MS,
             "--protect-new-cluster",
             "yes",
+            "--initial-defaults",
+            &defaults,
         ])
     };
     (1..=NODES).map(node).collect()

@@ -8,6 +8,7 @@ use cfgserver_test_support::checkers::writes::Write;
 
 use crate::moment::{last, ms, within};
 use crate::operate::design::{ACCEPT_LOSS, ACCEPT_LOSS_MS, has_writer, region_of};
+use crate::operate::fleet::DOWN_AFTER_MS;
 use crate::operate::run::{REPLICATED_MS, Run};
 
 /// How long clients write after the snapshot. One from the last seconds of the primary would be promoted at once.
@@ -15,7 +16,7 @@ const WRITES_MS: u64 = 8_000;
 /// Longer than the nodes need to agree on an outage, and to promote a replica. Far shorter than the default wait.
 const FAILOVER_MS: u64 = 20_000;
 /// Longer than the nodes need to agree on an outage, and to see the replica that is back.
-const NOTICED_MS: u64 = 5_000;
+const NOTICED_MS: u64 = DOWN_AFTER_MS + 3_500;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {

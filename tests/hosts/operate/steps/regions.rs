@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use super::applies::plan_and_apply;
 use crate::moment::ms;
 use crate::operate::design::region_of;
+use crate::operate::fleet::DOWN_AFTER_MS;
 use crate::operate::run::Run;
 use crate::regions::Region;
 
 /// All nodes have noticed that a region is silent.
-const GIVEN_UP_MS: u64 = 5_000;
+const GIVEN_UP_MS: u64 = DOWN_AFTER_MS + 3_500;
 const REGIONS: [Region; 2] = [Region::East, Region::West];
 
 fn other(region: Region) -> Region {

@@ -7,14 +7,15 @@ use cfgserver_test_support::checkers::writes::{Write, ip};
 use cfgserver_test_support::client::{Client, Value};
 
 use crate::moment::{last, ms, within};
-use crate::operate::fleet::{DOWN_AFTER_MS, Group};
+use crate::operate::fleet::Group;
 use crate::operate::operator;
 use crate::operate::run::Run;
 use crate::operate::server::Server;
 use crate::operate::supervision::Forwarded;
 
-/// Down-after during a crash. With the usual one, a busy machine could not tell a fast failover from an ordinary one.
-const LONG_DOWN_AFTER_MS: u64 = 60_000;
+/// Down-after and refused-after during a crash. With the usual ones, a busy machine could not tell a fast failover from an
+/// ordinary one.
+const LONG_TIMING_MS: &str = "60000";
 const CRASH_REPLACED: Duration = Duration::from_secs(10);
 /// How long a rollout waits for its instances.
 const READY: Duration = Duration::from_secs(30);
@@ -45,9 +46,9 @@ fn expect_successor(run: &mut Run, group: usize, former: SocketAddr, since: u64,
     ));
 }
 
-fn set_down_after(run: &mut Run, name: &str, down_after_ms: u64) {
-    let value = down_after_ms.to_string();
-    let words = ["SENTINEL", "SET", name, "down-after-milliseconds", &value];
+fn set_timings(run: &mut Run, name: &str, value: &str) {
+    let (down_after, refused_after) = ("down-after-milliseconds", "refused-after-milliseconds");
+    let words = ["SENTINEL", "SET", name, down_after, value, refused_after, value];
     let reply = operator::ask(&run.fleet.nodes[0], &words);
     if !reply.as_ref().is_some_and(Value::is_ok) {
         run.violate(format!("{}: {reply:?}", words.join(" ")));
@@ -63,7 +64,7 @@ pub(super) fn crash(run: &mut Run) {
     };
     // Other steps rely on the usual down-after, and may have taken the nodes or the replicas away.
     if run.is_alone() {
-        set_down_after(run, &name, LONG_DOWN_AFTER_MS);
+        set_timings(run, &name, LONG_TIMING_MS);
     }
     let address = run.take_away(group, primary);
     run.say(format!("Redis of the primary of {name} at {address} crashes"));
@@ -71,7 +72,7 @@ pub(super) fn crash(run: &mut Run) {
     run.fleet.groups[group].members[primary].process.crash();
     if run.is_alone() {
         expect_successor(run, group, address, crashed_at, CRASH_REPLACED);
-        set_down_after(run, &name, DOWN_AFTER_MS);
+        set_timings(run, &name, "inherit");
     }
     run.meanwhile();
     run.fleet.start(&[address]);
