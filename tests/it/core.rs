@@ -6,6 +6,7 @@ mod chain;
 mod clients;
 mod confirmed_writes;
 mod coordinated_real;
+mod crashed_primary;
 mod denied;
 mod failing_disk;
 mod failover_real;

@@ -12,6 +12,7 @@
 //! stage Promote      promote      fence, offsets, order, proof -> commit 2; or abort
 //! stage Undo         undo         a coordinated failover failed: restore the old primary -> abort
 //! stage Reconfigure  reconfigure  the old primary first, then the other replicas, a few at a time -> end
+//! always, last       stranded_clients  disconnect the clients of former primaries once all nodes know the switch
 //! ```
 //!
 //! Pure: the same input yields the same actions. The executor (`node::leader`) runs the actions and
@@ -49,6 +50,7 @@ mod sources;
 pub mod stages;
 mod start;
 mod state;
+mod stranded_clients;
 
 pub use blockers::{FailoverBlocker, failover_blocker};
 pub use candidates::eligibility::Ineligible;
@@ -97,6 +99,7 @@ pub fn plan(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Fa
             FailoverStage::Reconfigure { steps } => stages::reconfigure::plan(&mut builder, failover, steps),
         },
     }
+    stranded_clients::plan(&mut builder);
     builder.finish()
 }
 

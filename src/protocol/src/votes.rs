@@ -23,6 +23,10 @@ pub struct Vote {
     /// Group, epoch and process that the vote is about.
     pub key: VoteKey,
     pub verdict: VoteVerdict,
+    /// The primary's port refuses connections, or a new process is loading there, and down-after has not made it Down. Leaders of older
+    /// versions ignore this, and go by the verdict.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ended: bool,
     /// The replicas that the node sees Up, in order. Not a set, which would take ten times the memory.
     pub reach: Vec<Address>,
     /// The replicas that the node would promote if it led; empty while no candidate is needed. `None` from nodes of

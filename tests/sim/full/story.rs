@@ -188,6 +188,7 @@ impl Left {
         match text {
             "promote" => Some(Order::Promote),
             "unpause" => Some(Order::Unpause),
+            "disconnect clients" => Some(Order::CloseClients),
             _ => None,
         }
     }

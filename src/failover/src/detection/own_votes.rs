@@ -95,12 +95,15 @@ pub fn cast_vote<'a>(group: &Group, sightings: impl Iterator<Item = (&'a Address
     let mut vote = Vote {
         key: group.vote_key(),
         verdict: VoteVerdict::Unknown,
+        has_ended: false,
         reach: Vec::new(),
         fit: Some(BTreeSet::new()),
     };
     for (address, sighting) in sightings {
         if *address == group.primary {
             vote.verdict = judgement(sighting);
+            let is_down_anyway = vote.verdict == VoteVerdict::Down && !sighting.is_down_early;
+            vote.has_ended = !is_down_anyway && group.primary_member().is_some_and(|member| sighting.is_vacant(member));
         } else if sighting.verdict == Verdict::Up {
             vote.reach.push(*address);
         }
@@ -121,7 +124,8 @@ fn judgement(sighting: &Sighting) -> VoteVerdict {
 
 #[cfg(test)]
 mod tests {
-    use cfgserver_model::VoteKey;
+    use cfgserver_model::testing::{group, healthy_info, up_sighting};
+    use cfgserver_model::{InstanceInfo, Instant, Role, VoteKey};
 
     use super::*;
 
@@ -137,6 +141,7 @@ mod tests {
                 run_id: None,
             },
             verdict,
+            has_ended: false,
             reach: Vec::new(),
             fit: None,
         })
@@ -145,9 +150,7 @@ mod tests {
     #[test]
     fn a_node_whose_password_is_refused_has_no_vote() {
         let down = Sighting {
-            verdict: Verdict::Down {
-                since: cfgserver_model::Instant(1),
-            },
+            verdict: Verdict::Down { since: Instant(1) },
             ..Sighting::default()
         };
         assert_eq!(judgement(&down), VoteVerdict::Down);
@@ -158,6 +161,30 @@ mod tests {
             }),
             VoteVerdict::Unknown
         );
+    }
+
+    #[test]
+    fn a_vote_says_that_the_process_has_ended_until_down_after_has_passed() {
+        let group = group();
+        let has_ended = |sighting: &Sighting| cast_vote(&group, [(&group.primary, sighting)].into_iter()).has_ended;
+        let refused = |verdict, is_down_early| Sighting {
+            refused: true,
+            verdict,
+            is_down_early,
+            ..Sighting::default()
+        };
+        let down = Verdict::Down { since: Instant(1) };
+        assert!(has_ended(&refused(Verdict::Up, false)));
+        assert!(has_ended(&refused(down, true)));
+        assert!(!has_ended(&refused(down, false)));
+
+        let loading = |run_id, loading| {
+            let info = healthy_info(run_id, Role::Primary);
+            up_sighting(InstanceInfo { loading, ..info }, Instant(1))
+        };
+        assert!(has_ended(&loading("successor", true)));
+        assert!(!has_ended(&loading("successor", false)));
+        assert!(!has_ended(&loading("a", true)), "the recorded process reloads");
     }
 
     #[test]

@@ -17,12 +17,26 @@ pub struct Tally {
     pub down: u32,
     /// Nodes of the electorate with a fresh Up vote.
     pub up: u32,
+    /// Nodes of the electorate whose fresh vote says only that the primary's process has ended. They are in neither count above.
+    pub ended: u32,
     pub electorate: u32,
     /// The replicas that each voting node sees Up.
     pub reachable: BTreeMap<NodeId, BTreeSet<Address>>,
     /// The replicas that each voting node would promote if it led; for nodes of older versions,
     /// those that it sees Up.
     pub eligible: BTreeMap<NodeId, BTreeSet<Address>>,
+}
+
+impl Tally {
+    /// Counts the nodes that see the primary Down, or its process ended.
+    pub fn failing(&self) -> u32 {
+        self.down + self.ended
+    }
+
+    /// Counts the nodes that have a verdict, and for which down-after has not passed.
+    pub fn not_down(&self) -> u32 {
+        self.up + self.ended
+    }
 }
 
 /// The votes of all nodes. Bounded by nodes x groups.
@@ -110,6 +124,7 @@ impl VoteTable {
                 continue;
             };
             match vote.verdict {
+                _ if vote.has_ended => tally.ended += 1,
                 VoteVerdict::Down => tally.down += 1,
                 VoteVerdict::Up => tally.up += 1,
                 VoteVerdict::Unknown => {}

@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::text::{count, format_loss, shell};
 use cfgserver_model::{
-    AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LostWrites, NodeId,
-    ReconfStep, Role, Switch, UnmanagedReason, Verdict,
+    AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LinkState, LostWrites,
+    NodeId, ReconfStep, Role, Switch, UnmanagedReason, Verdict,
 };
 use cfgserver_protocol::VoteVerdict;
 
 use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::ended_primary;
 use crate::planner::safety::returning_link::awaits_primary_until;
 use crate::planner::{FailoverBlocker, PlannerInput, PlannerState, failover_blocker, has_the_only_keys};
 
@@ -85,7 +87,7 @@ fn held(input: &PlannerInput<'_>, selection: &Selection) -> Option<FailoverBlock
 fn purpose(input: &PlannerInput<'_>, memory: &PlannerState) -> SelectionPurpose {
     match memory.emptied_at() {
         Some(since) => SelectionPurpose::Returned { since },
-        None if input.any_node_sees_down() => SelectionPurpose::Outage,
+        None if input.any_node_sees_down() || input.primary_is_vacant() => SelectionPurpose::Outage,
         None => SelectionPurpose::Standby,
     }
 }
@@ -97,10 +99,42 @@ fn state(input: &PlannerInput<'_>) -> String {
         None if input.tally.down >= group.config.quorum => {
             "enough nodes see the primary down, but a majority sees it up: no failover".to_owned()
         }
+        None if input.primary_is_vacant() => format!("the primary {}", vacancy(input)),
         None if input.any_node_sees_down() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
         None if group.failover.is_some() => "a failover is in progress".to_owned(),
         None => unknown_to_node(input).unwrap_or_else(|| "no failure seen".to_owned()),
     }
+}
+
+/// Describes what this node sees at the address of a primary whose process has ended.
+fn vacancy(input: &PlannerInput<'_>) -> &'static str {
+    if is_primary_connected(input) {
+        "has restarted, and is loading its data"
+    } else {
+        "refuses connections"
+    }
+}
+
+fn is_primary_connected(input: &PlannerInput<'_>) -> bool {
+    let seen = input.sightings.get(&input.group.primary);
+    seen.is_some_and(|seen| seen.link == LinkState::Connected)
+}
+
+/// Says when a primary whose process has ended is replaced, once the nodes agree on that.
+fn early_attempt(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Option<String> {
+    let builder = PlanBuilder::new(input, memory, now);
+    let due = ended_primary::due_at(&builder)?;
+    if now < due {
+        return Some(format!(
+            "in {}, if a replica was connected to the end",
+            span(due.since(now))
+        ));
+    }
+    Some(match ended_primary::doubt(&builder) {
+        None => "at once".to_owned(),
+        Some(doubt) if is_primary_connected(input) => format!("none while the primary loads, because {doubt}"),
+        Some(doubt) => format!("after down-after-milliseconds, because {doubt}"),
+    })
 }
 
 /// Why this node does not know the state of a primary that replies.
@@ -154,12 +188,12 @@ fn next_attempt(input: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
         Some(held @ FailoverBlocker::Braked(_)) => {
             format!("not for another {}", left(&held).unwrap_or_default())
         }
-        _ if !input.outage_agreed() => {
+        _ if !input.outage_agreed() => early_attempt(input, memory, now).unwrap_or_else(|| {
             format!(
                 "when the quorum of {} sees the primary down",
                 count(group.config.quorum.into(), "node")
             )
-        }
+        }),
         _ if selection.chosen.is_some() => match selection.chosen.as_ref().and_then(awaits) {
             Some(until) => format!(
                 "in {}, unless the primary comes back into sight as its replica did",
@@ -194,7 +228,11 @@ fn votes(input: &PlannerInput<'_>, voices: Option<&VerdictsByNode>) -> String {
     };
     let (down, up, nodes) = (tally.down, tally.up, tally.electorate);
     let nodes = count(nodes as u64, "node");
-    format!("votes: {down} down, {up} up of {nodes}; quorum {quorum}{few}")
+    let ended = match tally.ended {
+        0 => String::new(),
+        ended => format!(", and {ended} for a process that has ended"),
+    };
+    format!("votes: {down} down, {up} up of {nodes}{ended}; quorum {quorum}{few}")
 }
 
 fn of_node(input: &PlannerInput<'_>, node: NodeId, voice: Option<VoteVerdict>) -> String {

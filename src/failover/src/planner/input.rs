@@ -36,6 +36,12 @@ impl PlannerInput<'_> {
         (is_agreed || is_outvoted()) && !self.seen_up_by_majority()
     }
 
+    /// Whether the quorum, and at least a majority, sees the primary Down or its process ended.
+    pub(super) fn end_agreed(&self) -> bool {
+        let votes = self.tally.failing();
+        votes >= self.group.config.quorum && votes.saturating_mul(2) > self.tally.electorate
+    }
+
     /// Whether operators have declared the primary's region lost. After losing most nodes, fewer
     /// than the quorum may be left.
     pub(super) fn is_taken_over(&self) -> bool {
@@ -43,23 +49,29 @@ impl PlannerInput<'_> {
         self.fleet.taken_over_by(primary, self.times.log).is_some()
     }
 
-    /// Returns the time since this node's last sign of life from the primary, if it is down.
+    /// Returns the time since this node's last sign of life from the primary, if it is down or its process has ended.
     pub(super) fn silent_ms(&self, now: Instant) -> Option<DurationMs> {
-        let last_sign = self.sightings.get(&self.group.primary)?.last_alive_at()?;
+        let seen = self.sightings.get(&self.group.primary)?;
+        let served_at = seen.continuity.served_at.filter(|_| self.primary_is_vacant());
+        let last_sign = seen.last_alive_at().or(served_at)?;
         Some(now.since(last_sign))
     }
 
     /// Whether the process of the primary is known to have ended: its port is closed, or another process has it.
     pub(super) fn primary_is_gone(&self) -> bool {
         let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
-        seen.zip(member).is_some_and(|(seen, member)| {
-            seen.refused || seen.last_info.as_ref().is_some_and(|info| member.was_restarted(info))
-        })
+        seen.zip(member).is_some_and(|(seen, member)| seen.shows_end_of(member))
     }
 
-    /// Whether a majority sees the primary Up.
+    /// Whether the process of the primary has ended, and no other one serves at its address yet.
+    pub(super) fn primary_is_vacant(&self) -> bool {
+        let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
+        seen.zip(member).is_some_and(|(seen, member)| seen.is_vacant(member))
+    }
+
+    /// Whether a majority sees the primary Up, or has not missed it for down-after yet.
     pub(super) fn seen_up_by_majority(&self) -> bool {
-        self.tally.up.saturating_mul(2) > self.tally.electorate
+        self.tally.not_down().saturating_mul(2) > self.tally.electorate
     }
 
     /// Whether an instance can be reconfigured: it replies to INFO, whatever it replies to PING. A

@@ -94,6 +94,8 @@ pub enum Order {
     Disconnect,
     /// Refuse writes without this many replicas (`min-replicas-to-write`), also after a restart.
     Require { replicas: u32 },
+    /// Close the client connections of a former primary, so that clients look up the primary again.
+    CloseClients,
 }
 
 impl Order {
@@ -102,6 +104,18 @@ impl Order {
     pub fn is_for_replicas(&self) -> bool {
         let keeps_clients = matches!(self, Self::ReplicaOf { disconnect_clients, .. } if !disconnect_clients);
         keeps_clients || matches!(self, Self::Hold | Self::Disconnect)
+    }
+
+    /// Whether the order closes the client connections of an instance that is not the primary.
+    pub(super) fn sends_clients_away(&self) -> bool {
+        matches!(
+            self,
+            Self::CloseClients
+                | Self::ReplicaOf {
+                    disconnect_clients: true,
+                    ..
+                }
+        )
     }
 
     /// Whether INFO shows that the order took effect. Always false for orders whose effect INFO does not show.
@@ -113,7 +127,7 @@ impl Order {
             }
             Self::Hold | Self::Disconnect | Self::StepDown { .. } => info.has_stepped_down(),
             Self::Yield { to, host, .. } => info.failing_over == Some(true) || follows(info, *to, host.as_ref()),
-            Self::Pause { .. } | Self::Unpause | Self::TakeBack | Self::Require { .. } => false,
+            Self::Pause { .. } | Self::Unpause | Self::TakeBack | Self::Require { .. } | Self::CloseClients => false,
         }
     }
 }
@@ -150,6 +164,7 @@ impl fmt::Display for Order {
             Self::TakeBack => f.write_str("take back"),
             Self::Disconnect => f.write_str("disconnect from the primary"),
             Self::Require { replicas } => write!(f, "set min-replicas-to-write {replicas}"),
+            Self::CloseClients => f.write_str("disconnect clients"),
         }
     }
 }

@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, DataDir, Group, GroupId, InstanceInfo, Instant, LinkState, Member, Revision, RunId, Sighting, Timestamp,
+    Address, DataDir, DurationMs, Group, GroupId, InstanceInfo, Instant, LinkState, Member, Revision, RunId, Sighting,
+    Timestamp,
 };
 use cfgserver_state::Command;
 
 use crate::planner::safety::identity::{Identity, identify};
 use crate::planner::safety::order_guard::broken_rule;
-use crate::planner::state::{FailedCandidate, FailoverAttempt, OrderLinkState, SentOrder};
-use crate::planner::{Action, FailoverPlan, Order, OrderLinkError, PlannerInput, PlannerState};
+use crate::planner::state::{FailedCandidate, FailoverAttempt, ORDER_RETRY_MS, OrderLinkState, SentOrder};
+use crate::planner::{Action, FailoverPlan, Order, OrderFailure, OrderLinkError, PlannerInput, PlannerState};
+
+/// Backoff before an order that the instance has refused is repeated.
+const RETRY_REFUSED_MS: DurationMs = 10_000;
 
 /// The context of one planning run: the inputs that the stages read, and the actions planned so
 /// far.
@@ -167,6 +171,14 @@ impl<'a> PlanBuilder<'a> {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 
+    /// Whether this time has come. Otherwise the group is planned again then.
+    pub(super) fn is_due(&mut self, at: Instant) -> bool {
+        if self.now < at {
+            self.wake_by(at);
+        }
+        self.now >= at
+    }
+
     /// Whether the plan already proposes a log command.
     pub(super) fn has_proposal(&self) -> bool {
         self.actions.iter().any(|action| matches!(action, Action::Propose(_)))
@@ -208,6 +220,30 @@ impl<'a> PlanBuilder<'a> {
             run_id: run_id.clone(),
             order,
         });
+    }
+
+    /// Sends an order, unless the instance has another one pending or has just had this one.
+    pub(super) fn order_with_backoff(&mut self, (address, run_id): (Address, &RunId), order: Order) {
+        if let Some(until) = self.state.backoff_until(address, &order)
+            && !self.is_due(until)
+        {
+            return;
+        }
+        if let LastOrderStatus::Ended(last) = self.last_order(address, Instant(0), |last| *last == order) {
+            let is_refused = matches!(last.answer, Some(Err(OrderFailure::Refused(_))));
+            let pause_ms = if is_refused { RETRY_REFUSED_MS } else { ORDER_RETRY_MS };
+            if !self.is_due(last.at.plus(pause_ms)) {
+                return;
+            }
+        }
+        if !self.is_busy(address) && matches!(self.link(address, run_id), OrderLinkStatus::Ready { .. }) {
+            self.order(address, run_id, order);
+        }
+    }
+
+    /// Whether an order to the instance is awaiting its reply, or is part of this plan.
+    pub(super) fn is_busy(&self, address: Address) -> bool {
+        self.order_in_flight(address) || self.has_order_for(address)
     }
 
     /// Builds the order to replicate from `source`.

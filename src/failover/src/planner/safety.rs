@@ -1,6 +1,7 @@
 //! Checks that protect data, whatever stage plans an order.
 
 pub(super) mod brake;
+pub(super) mod ended_primary;
 pub(super) mod identity;
 pub(super) mod order_guard;
 pub(crate) mod remote_promotion;

@@ -17,8 +17,10 @@ use crate::planner::data::freshness::SIMULTANEOUS_MS;
 use crate::planner::durability::DurabilityWatch;
 use crate::planner::host_names::{self, HostLookup, ResolvedHost};
 use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::ended_primary::EndedPrimary;
 use crate::planner::safety::returned_primary::SuspectPrimary;
 use crate::planner::stages::no_failover;
+use crate::planner::stranded_clients::StrandedClients;
 use crate::planner::{Action, Order, PlannerInput, bridges, keepers, maintenance, repair};
 
 /// Backoff before an order is repeated.
@@ -41,6 +43,8 @@ pub struct PlannerState {
     pub(super) info_asked_at: Option<Instant>,
     /// Set while the primary may have less data than its replicas.
     pub(super) suspect_primary: Option<SuspectPrimary>,
+    /// Set while the primary's process has ended, and no other one serves at its address.
+    pub(super) ended_primary: Option<Box<EndedPrimary>>,
     /// When the primary went down; kept until the process that came back is recorded.
     pub(super) lost_at: Option<Instant>,
     /// The primary, and since when it reports `role:slave`.
@@ -74,6 +78,8 @@ pub struct PlannerState {
     pub(super) reported: BTreeMap<Address, RunId>,
     /// The last switch, and when this leader first saw it.
     pub(super) switch_known: Option<(Revision, Instant)>,
+    /// Set while clients may still be connected to a former primary.
+    pub(super) stranded_clients: Option<Box<StrandedClients>>,
     pub(super) lookups: BTreeMap<(Host, u16), HostLookup>,
     /// When leadership was last offered to another node.
     pub(super) offered_at: Option<Instant>,
@@ -226,6 +232,8 @@ impl PlannerState {
             self.collected = Some((key, now));
         }
         self.observe_stage(input, now);
+        self.ended_primary = EndedPrimary::observe(&PlanBuilder::new(input, self, now));
+        self.stranded_clients = StrandedClients::observe(&PlanBuilder::new(input, self, now));
         let switched = input.group.switches.last().map(|last| last.revision);
         if self.switch_known.map(|(revision, _)| revision) != switched {
             self.switch_known = switched.map(|revision| (revision, now));
@@ -421,7 +429,8 @@ impl PlannerState {
             | Order::StepDown { .. }
             | Order::TakeBack
             | Order::Disconnect
-            | Order::Require { .. } => {}
+            | Order::Require { .. }
+            | Order::CloseClients => {}
         }
         let order = SentOrder {
             order: order.clone(),
@@ -480,6 +489,13 @@ impl PlannerState {
             (Order::Unpause, _) => self.paused = self.paused.take().filter(of_another),
             (Order::TakeBack, _) if result.is_ok() => self.paused = self.paused.take().filter(of_another),
             _ => {}
+        }
+        let is_final = matches!(result, Ok(_) | Err(OrderFailure::Refused(_)));
+        if let Some(stranded) = &mut self.stranded_clients
+            && is_final
+            && order.order.sends_clients_away()
+        {
+            stranded.on_disconnected(address, order.at);
         }
         // An order that could not be saved has still taken effect.
         if !matches!(result, Ok(_) | Err(OrderFailure::Unsaved)) {

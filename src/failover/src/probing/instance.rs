@@ -447,12 +447,13 @@ impl InstanceProbe {
         if ping_sent_at != Some(turn.now) {
             self.sighting.set_link(link, pending, ping_sent_at);
         }
-        let new_verdict = self.sighting.has_new_verdict();
+        let is_primary = self.address == self.context.group.primary;
+        let has_new_vote = self.sighting.has_new_verdict() || is_primary && self.sighting.has_new_signs_of_end();
         let read_event = self.sighting.read_event(&self.context.group, self.address);
         if let Some((sighting, change)) = self.sighting.take_unpublished() {
             turn.actions.push(ProbeAction::Publish(sighting, change));
             turn.actions.extend(read_event.map(ProbeAction::Announce));
-            if new_verdict {
+            if has_new_vote {
                 turn.actions.push(ProbeAction::Vote);
             }
         }

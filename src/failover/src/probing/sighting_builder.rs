@@ -39,6 +39,8 @@ struct SignificantFields {
     verdict: Verdict,
     locked: bool,
     refused: bool,
+    is_down_early: bool,
+    is_loading: bool,
     refuses_reads: bool,
     has_save_points: Option<bool>,
     awaits_dir: bool,
@@ -219,10 +221,13 @@ impl SightingBuilder {
         if sighting.verdict.is_down() && !detector.verdict().is_down() {
             sighting.continuity.ready_at = now;
         }
+        let cause = detector.cause(now);
+        let is_down_early = detector.verdict().is_down() && cause == Some(DownCause::Refused);
         self.changed |= put(&mut sighting.verdict, detector.verdict())
+            | put(&mut sighting.is_down_early, is_down_early)
             | put(&mut sighting.rebooting, detector.is_rebooting())
             | put(&mut sighting.script_killed, script_killed)
-            | put(&mut sighting.locked_out, detector.cause(now) == Some(DownCause::Locked))
+            | put(&mut sighting.locked_out, cause == Some(DownCause::Locked))
             | put(&mut sighting.ok_reply_at, ok_reply_at)
             | put(&mut sighting.role_since, detector.role_since());
     }
@@ -232,6 +237,8 @@ impl SightingBuilder {
             verdict: self.sighting.verdict,
             locked: self.sighting.locked_out,
             refused: self.sighting.refused,
+            is_down_early: self.sighting.is_down_early,
+            is_loading: self.last_info().is_some_and(|info| info.loading),
             refuses_reads: self.sighting.refuses_reads(),
             has_save_points: self.sighting.has_save_points,
             awaits_dir: self.sighting.dir == DataDir::Pending,
@@ -256,6 +263,12 @@ impl SightingBuilder {
     pub(super) fn has_new_verdict(&self) -> bool {
         let published = self.published.unwrap_or_default();
         (published.verdict, published.locked) != (self.sighting.verdict, self.sighting.locked_out)
+    }
+
+    /// Whether the signs that a process has ended changed since the last publication.
+    pub(super) fn has_new_signs_of_end(&self) -> bool {
+        let signs = |fields: SignificantFields| (fields.refused, fields.is_down_early, fields.is_loading);
+        signs(self.published.unwrap_or_default()) != signs(self.news())
     }
 
     /// Returns the sighting if it has changed, and marks it as published.

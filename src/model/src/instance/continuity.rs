@@ -13,6 +13,8 @@ pub struct Continuity {
     pub streamed: Option<Arc<str>>,
     /// When a process here last replied as a master that had loaded its data.
     pub served_at: Option<Instant>,
+    /// The latest moment at which a process here can have served as a master.
+    pub served_until: Option<Instant>,
     /// When the instance last became available: its process started, finished loading, or recovered from Down.
     pub ready_at: Instant,
     /// When the current process was seen to turn from a replica into a master.
@@ -82,6 +84,7 @@ impl Continuity {
             self.in_sync_at = Some(well_until);
         } else if info.role == Role::Primary && !info.loading {
             self.served_at = self.served_at.max(ok_at);
+            self.served_until = Some(well_until);
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AckingReplicas, Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant,
-    Lineage, LoadedKeys, RunId, ServerRelease, StreamHistory, Timestamp, WriteMinimum, WriteRefusal,
+    Lineage, LoadedKeys, Member, RunId, ServerRelease, StreamHistory, Timestamp, WriteMinimum, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -280,6 +280,8 @@ pub struct Sighting {
     pub script_killed: bool,
     /// The last attempt to connect was refused: the host is up, and the process is gone.
     pub refused: bool,
+    /// The instance is Down only because it has refused connections for refused-after: down-after has not passed yet.
+    pub is_down_early: bool,
     /// `CONFIG GET save` is not empty; `None` if the instance has not answered that.
     pub has_save_points: Option<bool>,
     /// The last access check found one of [`crate::RequiredCommand::FOR_MINIMUM`] denied.
@@ -341,6 +343,25 @@ impl Sighting {
             Verdict::Down { since } => Some(since.min(self.ok_reply_at)),
             Verdict::Unknown | Verdict::Up => None,
         }
+    }
+
+    /// Whether the recorded process of a member has ended: its port is closed, or another process has it.
+    pub fn shows_end_of(&self, member: &Member) -> bool {
+        self.is_closed() || self.successor_of(member).is_some()
+    }
+
+    /// Whether the recorded process of a member has ended, and no other one serves at its address yet.
+    pub fn is_vacant(&self, member: &Member) -> bool {
+        self.is_closed() || self.successor_of(member).is_some_and(|info| info.loading)
+    }
+
+    /// A port forwarder without a server behind it accepts connections and closes them, which only the failure detector counts.
+    fn is_closed(&self) -> bool {
+        self.refused || self.is_down_early
+    }
+
+    fn successor_of(&self, member: &Member) -> Option<&InstanceInfo> {
+        self.last_info.as_deref().filter(|info| member.was_restarted(info))
     }
 
     /// Whether the last reply to PING shows that reads fail.

@@ -49,6 +49,9 @@ impl OrderRequests for Order {
             parts.extend([config_set(max_lag), command(self), request(["CONFIG", "REWRITE"])]);
             return OrderPipeline::one_by_one(parts, Some(1)).reporting_unsaved();
         }
+        if *self == Self::CloseClients {
+            return OrderPipeline::one_by_one(vec![command(self), kill_clients("pubsub")], Some(0));
+        }
         let decisive = parts.len();
         parts.push(command(self));
         let (changes_role, disconnects) = match self {
@@ -61,8 +64,7 @@ impl OrderRequests for Order {
             parts.push(request(["CONFIG", "REWRITE"]));
         }
         if disconnects {
-            parts.push(request(["CLIENT", "KILL", "TYPE", "normal"]));
-            parts.push(request(["CLIENT", "KILL", "TYPE", "pubsub"]));
+            parts.extend([kill_clients("normal"), kill_clients("pubsub")]);
         }
         OrderPipeline::new(parts, decisive)
     }
@@ -89,7 +91,12 @@ fn command(order: &Order) -> Vec<Bytes> {
         ]),
         Order::TakeBack => request(["SLAVEOF", "NO", "ONE"]),
         Order::Require { replicas } => config_set(WriteMinimum::settings(*replicas)[0]),
+        Order::CloseClients => kill_clients("normal"),
     }
+}
+
+fn kill_clients(kind: &str) -> Vec<Bytes> {
+    request(["CLIENT", "KILL", "TYPE", kind])
 }
 
 fn config_set((name, value): (&str, u32)) -> Vec<Bytes> {
@@ -166,6 +173,10 @@ mod tests {
         assert_eq!(sent(&follow(false)), expected);
         assert_eq!(sent(&follow(true)).len(), 7);
         assert_eq!(sent(&Order::Unpause), ["CLIENT UNPAUSE", "INFO"]);
+        assert_eq!(
+            sent(&Order::CloseClients),
+            ["CLIENT KILL TYPE normal", "CLIENT KILL TYPE pubsub", "INFO"]
+        );
         assert_eq!(sent(&Order::Pause { ms: 70 }), ["CLIENT PAUSE 70 WRITE", "INFO"]);
     }
 

@@ -280,6 +280,7 @@ fn order_name(order: &Order) -> &'static str {
         Order::Hold => "order: hold",
         Order::Pause { .. } => "order: pause",
         Order::Unpause => "order: unpause",
+        Order::CloseClients => "order: disconnect clients",
         Order::StepDown { .. } => "order: step down",
         Order::Yield { .. } => "order: fail over",
         Order::TakeBack => "order: take back",

@@ -19,6 +19,7 @@ fn vote(group: u64, verdict: VoteVerdict) -> Vote {
     Vote {
         key: key(group),
         verdict,
+        has_ended: false,
         reach: Vec::from(["10.0.0.2:6379".parse().unwrap()]),
         fit: None,
     }

@@ -1,12 +1,18 @@
 //! The one rule for waiting: a failover waits as many seconds as its best candidate is known to lack, for a named instance that may still
-//! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown.
+//! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown. A replica that has only its files
+//! may lack more than is known, so it also gives a primary with files the time to start.
 
-use cfgserver_model::{Address, InstanceInfo, Member, OrderBy, Role, Sighting, Timestamp, Verdict};
+use cfgserver_model::{
+    Address, DurationMs, InstanceInfo, Instant, Member, OrderBy, Role, Sighting, Timestamp, Verdict,
+};
 
 use crate::planner::SelectionPurpose;
 use crate::planner::data::age::{self, Gap};
 use crate::planner::data::{DataGrade, ObservedReplica, freshness};
 use crate::planner::plan_builder::PlanBuilder;
+
+/// A node sees instances that end at the same moment up to this far apart.
+const AT_ONCE_MS: DurationMs = 20;
 
 /// Returns the instance that the promotion of this replica waits for, and until when; without a time, until an operator decides.
 pub(crate) fn awaited(
@@ -15,7 +21,42 @@ pub(crate) fn awaited(
     replica: ObservedReplica<'_>,
     grade: DataGrade,
 ) -> Option<(Address, Option<Timestamp>)> {
-    if grade < DataGrade::Behind || purpose.accepts_old_data() {
+    if grade == DataGrade::Current || purpose.accepts_old_data() {
+        return None;
+    }
+    let group = builder.group;
+    let is_automatic = purpose == SelectionPurpose::Outage && !builder.input.is_taken_over();
+    let awaits_files = is_automatic && age::is_from_files(builder, replica) && may_restart_with_more(builder);
+    let lack = lacking_writes(builder, purpose, replica, grade);
+    let on = lack.map_or(group.primary, |lack| lack.on);
+    let Some(limit_ms) = group.config.accept_loss_after_ms else {
+        return (awaits_files || lack.is_some()).then_some((on, None));
+    };
+    let since = wait_start(builder, replica);
+    let restart_end = restart_end(builder, replica).filter(|_| awaits_files);
+    let restart_ms = restart_end.map_or(0, |end| end.since(since));
+    let gap_ms = lack.map_or(0, |lack| lack.gap_ms.unwrap_or(limit_ms));
+    let wait_ms = restart_ms.saturating_add(gap_ms).min(limit_ms);
+    let left_ms = wait_ms.saturating_sub(builder.now.since(since));
+    let until = Timestamp(builder.input.times.log.0.saturating_add(left_ms));
+    (left_ms > 0).then_some((on, Some(until)))
+}
+
+/// Writes that a replica lacks, and an instance that may have them.
+#[derive(Clone, Copy)]
+struct Lack {
+    on: Address,
+    /// `None` if unknown.
+    gap_ms: Option<DurationMs>,
+}
+
+fn lacking_writes(
+    builder: &PlanBuilder<'_>,
+    purpose: SelectionPurpose,
+    replica: ObservedReplica<'_>,
+    grade: DataGrade,
+) -> Option<Lack> {
+    if grade < DataGrade::Behind {
         return None;
     }
     let (group, gap) = (builder.group, age::gap(builder, replica));
@@ -37,25 +78,42 @@ pub(crate) fn awaited(
         (_, Gap::Known(ms)) if !is_asked || ms > freshness::max_lag_ms(&group.config) => Some(ms),
         _ => return None,
     };
-    let Some(limit_ms) = group.config.accept_loss_after_ms else {
-        return Some((on, None));
-    };
+    Some(Lack { on, gap_ms })
+}
+
+/// Returns when the replica could first have been promoted.
+fn wait_start(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Instant {
     // Count from the log's time, so that a new leader continues the wait, but no earlier than this node's own verdict,
     // so that a clock jump cannot end it.
     let agreed_at = age::lost_at(builder);
-    let judged_at = builder.sighting(group.primary).and_then(|seen| match seen.verdict {
-        Verdict::Down { since } => seen.continuity.served_at.and(Some(since)),
-        // The primary is back, and the other nodes' votes may not show that yet, so restart the wait.
-        Verdict::Up => Some(seen.continuity.ready_at),
-        Verdict::Unknown => None,
-    });
+    let judged_at = builder
+        .sighting(builder.group.primary)
+        .and_then(|seen| match seen.verdict {
+            Verdict::Down { since } => seen.continuity.served_at.and(Some(since)),
+            // The primary is back, and the other nodes' votes may not show that yet, so restart the wait.
+            Verdict::Up => Some(seen.continuity.ready_at),
+            Verdict::Unknown => None,
+        });
     let ready_at = builder.sighting(replica.address).map(|seen| seen.continuity.ready_at);
-    let since = agreed_at.max(judged_at.max(ready_at).unwrap_or_default());
-    let left_ms = gap_ms
-        .unwrap_or(limit_ms)
-        .min(limit_ms)
-        .saturating_sub(builder.now.since(since));
-    (left_ms > 0).then(|| (on, Some(Timestamp(builder.input.times.log.0.saturating_add(left_ms)))))
+    agreed_at.max(judged_at.max(ready_at).unwrap_or_default())
+}
+
+/// Whether the primary persists its data, and may be available with it soon.
+fn may_restart_with_more(builder: &PlanBuilder<'_>) -> bool {
+    let primary = builder.group.primary;
+    let member = builder.group.primary_member();
+    !is_ephemeral(builder, primary) && member.is_some_and(|member| may_return_with_more(builder, primary, member))
+}
+
+/// Returns until when the primary may be expected back, if the whole group is being restarted and this replica was stopped first.
+///
+/// With refused-after, the role moves on as the instances stop, so the last one alone has the last writes. It may well start last, too.
+fn restart_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
+    let stopped_at = builder.sighting(builder.group.primary)?.continuity.served_until?;
+    let has_started_since = builder.sighting(replica.address)?.continuity.ready_at > stopped_at;
+    let has_stopped_first = age::current_until(builder, replica).is_none_or(|at| at.plus(AT_ONCE_MS) < stopped_at);
+    let is_restart = builder.group.config.refused_after_ms > 0 && has_started_since && has_stopped_first;
+    is_restart.then(|| stopped_at.plus(freshness::SIMULTANEOUS_MS))
 }
 
 /// Whether the keys that an empty replica lacks exist on a disk or on a running member, which would be overwritten as its replica.

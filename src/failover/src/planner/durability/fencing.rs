@@ -10,10 +10,11 @@ use cfgserver_model::{
     MinimumProblem, Role, WriteMinimum,
 };
 
-use super::upkeep::{is_due, last_result, order_with_backoff};
+use super::upkeep::last_result;
 use super::witnesses::{self, Unconfirmed, answer, possible_confirmers};
 use crate::planner::data::age::ROUNDING_MS;
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
+use crate::planner::safety::ended_primary::linked_replica;
 use crate::planner::state::FailoverAttempt;
 use crate::planner::{Action, Order};
 
@@ -113,7 +114,7 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
         pending |= since.is_none() && answer(builder, address).is_some();
         unlinked.push(since);
     }
-    if pending && !is_due(builder, attempt.entered_at.plus(OTHERS_FIRST_MS)) {
+    if pending && !builder.is_due(attempt.entered_at.plus(OTHERS_FIRST_MS)) {
         return Fencing::Pending;
     }
     let Some(own) = disconnect(builder, candidate) else {
@@ -155,7 +156,7 @@ fn fence_candidate(builder: &mut PlanBuilder<'_>, candidate: Address) -> bool {
     let is_done = info.needs_replicas || is_denied || defects::is_on(Mutation::CandidateNotFenced);
     if !is_done {
         let replicas = UNREACHABLE_MINIMUM;
-        order_with_backoff(builder, (candidate, &info.run_id), Order::Require { replicas });
+        builder.order_with_backoff((candidate, &info.run_id), Order::Require { replicas });
     }
     is_done
 }
@@ -170,7 +171,7 @@ pub(crate) fn release_candidate(builder: &mut PlanBuilder<'_>, failover: &Failov
         .as_ref()
         .is_some_and(|record| record.minimum == 0 && record.configured.contains(&candidate));
     if has_no_minimum && builder.info(candidate).is_some_and(is_fenced) {
-        order_with_backoff(builder, (candidate, run_id), Order::Require { replicas: 0 });
+        builder.order_with_backoff((candidate, run_id), Order::Require { replicas: 0 });
     }
 }
 
@@ -188,8 +189,7 @@ fn is_primary_fenced(
             return Fencing::Done;
         }
         if !info.needs_replicas {
-            order_with_backoff(
-                builder,
+            builder.order_with_backoff(
                 (primary, &info.run_id),
                 Order::Require {
                     replicas: record.minimum.max(1),
@@ -209,7 +209,7 @@ fn is_primary_fenced(
         };
     }
     let has_ended = |builder: &mut PlanBuilder<'_>, since: Instant| {
-        defects::is_on(Mutation::LeaseNotAwaited) || is_due(builder, since.plus(LEASE_MS))
+        defects::is_on(Mutation::LeaseNotAwaited) || builder.is_due(since.plus(LEASE_MS))
     };
     let counting = unlinked
         .iter()
@@ -269,9 +269,8 @@ fn require_before_restart(
 /// a firewall also refuses connections, and the primary behind it needs its replicas.
 pub(crate) fn guard_waiting_replicas(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
-    let is_linked = |(address, _): (&Address, _)| answer(builder, *address).is_some_and(|info| info.has_link());
     let is_closed = builder.sighting(group.primary).is_some_and(|seen| seen.refused);
-    if group.manages_minimum() && !group.unproven && is_closed && !group.replicas().any(is_linked) {
+    if group.manages_minimum() && !group.unproven && is_closed && linked_replica(builder).is_none() {
         disconnect_all(builder);
     }
 }
@@ -292,7 +291,7 @@ pub(crate) fn disconnect_all(builder: &mut PlanBuilder<'_>) {
                     .is_some_and(|member| member.quarantine.is_none())
         });
         if let Some(info) = info {
-            order_with_backoff(builder, (address, &info.run_id), Order::Disconnect);
+            builder.order_with_backoff((address, &info.run_id), Order::Disconnect);
         }
     }
 }
@@ -315,7 +314,7 @@ fn disconnect(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Instant
         return Some(builder.attempt().entered_at);
     }
     if is_attached(&info) {
-        order_with_backoff(builder, (address, &info.run_id), Order::Disconnect);
+        builder.order_with_backoff((address, &info.run_id), Order::Disconnect);
         return None;
     }
     unlinked_since(builder, address)

@@ -16,7 +16,7 @@ use super::DurabilityWatch;
 use super::witnesses::{answer, offset_in_stream};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::sources::recorded_process;
-use crate::planner::state::{ORDER_RETRY_MS, OrderLinkState};
+use crate::planner::state::OrderLinkState;
 use crate::planner::{Action, Order, OrderFailure};
 
 /// How often the primary is read. Writes pause for this long when its last replica dies.
@@ -24,8 +24,6 @@ const POLL_MS: DurationMs = 1_000;
 /// The same while replicas attach to a new primary, which cannot be replaced until they count.
 const POLL_AFTER_SWITCH_MS: DurationMs = 100;
 const AFTER_SWITCH_MS: DurationMs = 3_000;
-/// Backoff before an order is repeated that the instance refused.
-const RETRY_REFUSED_MS: DurationMs = 10_000;
 
 /// A record that becomes true once enough replicas have the writes so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,9 +103,9 @@ pub(super) fn present_at(
 fn poll(builder: &mut PlanBuilder<'_>, watch: &DurabilityWatch) -> Option<Arc<InstanceInfo>> {
     let primary = builder.group.primary;
     let run_id = recorded_process(builder, primary)
-        .filter(|_| builder.accepts_commands(primary) && !is_busy(builder, primary))?;
+        .filter(|_| builder.accepts_commands(primary) && !builder.is_busy(primary))?;
     if let Some(OrderLinkState::Failed { at, .. }) = builder.state.links.get(&primary)
-        && !is_due(builder, at.plus(POLL_MS))
+        && !builder.is_due(at.plus(POLL_MS))
     {
         return None;
     }
@@ -131,7 +129,7 @@ fn poll(builder: &mut PlanBuilder<'_>, watch: &DurabilityWatch) -> Option<Arc<In
             .is_some_and(|record| record.required < builder.group.config.confirming_replicas);
     let lacks_offset = watch.barrier.as_ref().is_some_and(|barrier| barrier.offset.is_none());
     let due = facts_at.plus(if is_attaching { POLL_AFTER_SWITCH_MS } else { POLL_MS });
-    if info.write_minimum == WriteMinimum::NotRead || lacks_offset || is_due(builder, due) {
+    if info.write_minimum == WriteMinimum::NotRead || lacks_offset || builder.is_due(due) {
         builder.act(Action::ReadInfo(primary));
         return None;
     }
@@ -329,40 +327,7 @@ pub(super) fn last_result(
 }
 
 fn require(builder: &mut PlanBuilder<'_>, instance: (Address, &RunId), replicas: u32) {
-    order_with_backoff(builder, instance, Order::Require { replicas });
-}
-
-/// Sends an order, unless the instance has another one pending or has just had this one.
-pub(super) fn order_with_backoff(builder: &mut PlanBuilder<'_>, (address, run_id): (Address, &RunId), order: Order) {
-    if let Some(until) = builder.state.backoff_until(address, &order)
-        && !is_due(builder, until)
-    {
-        return;
-    }
-    if let LastOrderStatus::Ended(last) = builder.last_order(address, Instant(0), |last| *last == order) {
-        let is_refused = matches!(last.answer, Some(Err(OrderFailure::Refused(_))));
-        if !is_due(
-            builder,
-            last.at.plus(if is_refused { RETRY_REFUSED_MS } else { ORDER_RETRY_MS }),
-        ) {
-            return;
-        }
-    }
-    if !is_busy(builder, address) && matches!(builder.link(address, run_id), OrderLinkStatus::Ready { .. }) {
-        builder.order(address, run_id, order);
-    }
-}
-
-fn is_busy(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    builder.order_in_flight(address) || builder.has_order_for(address)
-}
-
-/// Whether this time has come. Otherwise the group is planned again then.
-pub(super) fn is_due(builder: &mut PlanBuilder<'_>, at: Instant) -> bool {
-    if builder.now < at {
-        builder.wake_by(at);
-    }
-    builder.now >= at
+    builder.order_with_backoff(instance, Order::Require { replicas });
 }
 
 #[cfg(test)]
@@ -389,7 +354,7 @@ mod tests {
             let mut is_sent = |order, now| {
                 state.observe(&input, now);
                 let mut builder = PlanBuilder::new(&input, &state, now);
-                order_with_backoff(&mut builder, (replica, &run_id), order);
+                builder.order_with_backoff((replica, &run_id), order);
                 let Some(action @ Action::Order { .. }) = builder.finish().actions.pop() else {
                     return false;
                 };

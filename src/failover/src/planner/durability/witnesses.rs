@@ -87,7 +87,7 @@ pub(super) struct Witness {
 }
 
 /// Returns the latest INFO of an instance that answers and is not loading.
-pub(super) fn answer(builder: &PlanBuilder<'_>, address: Address) -> Option<Arc<InstanceInfo>> {
+pub(crate) fn answer(builder: &PlanBuilder<'_>, address: Address) -> Option<Arc<InstanceInfo>> {
     let is_silent = builder
         .sighting(address)?
         .ping_sent_at

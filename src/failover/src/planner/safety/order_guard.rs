@@ -77,7 +77,8 @@ pub fn is_order_still_valid(
         | Order::Yield { .. }
         | Order::TakeBack
         | Order::Disconnect
-        | Order::Require { .. } => true,
+        | Order::Require { .. }
+        | Order::CloseClients => true,
     }
 }
 
@@ -152,6 +153,8 @@ pub(crate) fn broken_rule(
             let is_allowed = group.manages_minimum() && address != group.primary && member.quarantine.is_none();
             (!is_allowed).then_some("only replicas that can confirm writes are disconnected")
         }
+        Order::CloseClients => (address == group.primary || member.quarantine.is_some())
+            .then_some("only the clients of a former primary are disconnected"),
         Order::Require { replicas } => {
             let is_candidate = |open: &Failover| open.candidates().any(|(candidate, _)| candidate == address);
             let is_allowed = group.durability.as_ref().is_some_and(|record| match promoting {

@@ -12,14 +12,14 @@ use crate::planner::data::age;
 use crate::planner::durability::{fencing, upkeep, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returning_link::awaits_primary_until;
-use crate::planner::safety::{brake, returned_primary};
+use crate::planner::safety::{brake, ended_primary, returned_primary};
 use crate::planner::{
     Action, Order, adopt, after_restore, bridges, first_primary, keepers, leader_handover, maintenance, proven,
     record_members, reinstate, repair, same_process,
 };
 
 /// How long the selection waits for fresh INFO of the replicas.
-const FRESH_INFO_MS: DurationMs = 200;
+pub(crate) const FRESH_INFO_MS: DurationMs = 200;
 /// INFO from this long before the outage still counts as fresh.
 const FRESH_ENOUGH_MS: DurationMs = 100;
 /// Maximum age of the INFO in which a primary reports `role:slave`; after a stall of the leader it
@@ -75,6 +75,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
             return;
         }
     }
+    if ended_primary::plan(builder) {
+        return;
+    }
     end_outage(builder);
     if !builder.has_proposal() {
         record_members::plan(builder);
@@ -116,7 +119,7 @@ fn prepare(builder: &mut PlanBuilder<'_>) {
 /// or when the votes of an Up majority have just expired.
 pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> {
     let tally = builder.input.tally;
-    if tally.down.saturating_mul(2) > tally.electorate || tally.down + tally.up >= tally.electorate {
+    if tally.down.saturating_mul(2) > tally.electorate || tally.down + tally.not_down() >= tally.electorate {
         return None;
     }
     let (_, collected_at) = builder.state.collected.as_ref()?;
@@ -130,7 +133,7 @@ pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> 
 
 /// Handles a primary that is down: opens a failover, or commits the outage with the reason why each
 /// replica is ineligible.
-fn outage(builder: &mut PlanBuilder<'_>) {
+pub(crate) fn outage(builder: &mut PlanBuilder<'_>) {
     // Reinstating keeps the address, so it needs neither the brake on flapping nor a replica selection.
     if let Some((candidate, run_id)) = reinstate::primary_stuck_in_failover(builder) {
         return open(builder, FailoverKind::Automatic, candidate, run_id);
@@ -246,7 +249,7 @@ pub(crate) fn open(builder: &mut PlanBuilder<'_>, kind: FailoverKind, candidate:
         group,
         on,
         kind,
-        votes: builder.input.tally.down,
+        votes: builder.input.tally.failing(),
         silent_ms: builder.input.silent_ms(builder.now),
         candidate,
         run_id,

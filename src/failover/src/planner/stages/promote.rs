@@ -328,7 +328,7 @@ fn out_of_reach(builder: &mut PlanBuilder<'_>, failover: &Failover, why: Arc<str
 fn may_cancel(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     let cancellable = attempt.mine && !attempt.promote_sent && failover.kind == FailoverKind::Automatic;
     let agreed_down = builder.input.tally.down >= builder.group.config.quorum;
-    if !cancellable || agreed_down || !builder.sees_up(failover.old_primary) {
+    if !cancellable || agreed_down || !builder.sees_up(failover.old_primary) || builder.input.primary_is_gone() {
         return false;
     }
     builder.info(failover.old_primary).is_some_and(|(info, _)| {

@@ -14,8 +14,8 @@ use crate::planner::candidates::release::needs_upgrade;
 use crate::planner::durability::{fencing, upkeep};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity::same_replid;
-use crate::planner::safety::returned_primary;
 use crate::planner::safety::sync_source::has_keys_alone;
+use crate::planner::safety::{ended_primary, returned_primary};
 use crate::planner::sources::{DesiredSource, may_sync_from_new_primary, order_replicaof, recorded_process};
 use crate::planner::stages::no_failover::{DemotionStatus, demoted};
 use crate::planner::{Order, OrderFailure, record_members, same_process};
@@ -238,7 +238,7 @@ fn follow_order(builder: &PlanBuilder<'_>, address: Address) -> ReconfigureOrder
     }
 }
 
-/// Whether the failover skips a member: it is unreachable, removed, quarantined, externally
+/// Whether the failover skips a member: it is unreachable, loading after a restart, removed, quarantined, externally
 /// promoted in another region, or the primary at another address.
 fn unreachable(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let Some(member) = builder.group.members.get(&address) else {
@@ -248,9 +248,13 @@ fn unreachable(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let is_left_alone = seen
         .as_ref()
         .is_some_and(|info| builder.input.is_in_remote_promotion(address, info));
+    // Loading can take longer than failover-timeout. A repair attaches the member afterwards.
+    let is_starting = seen
+        .as_ref()
+        .is_some_and(|info| info.loading && member.was_restarted(info));
     let process = seen.map(|info| info.run_id.clone()).or_else(|| member.run_id.clone());
     let is_primary = process.is_some_and(|run_id| same_process::is_primary_itself(builder.group, &run_id));
-    member.quarantine.is_some() || is_left_alone || is_primary || builder.is_unreachable(address)
+    member.quarantine.is_some() || is_left_alone || is_starting || is_primary || builder.is_unreachable(address)
 }
 
 fn reconfigure_old_primary(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
@@ -350,11 +354,13 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
         .entered_at
         .plus(builder.group.config.failover_timeout_ms);
     let is_demoted = matches!(demoted(builder), DemotionStatus::Yes);
+    let has_ended = ended_primary::overdue_since(builder).is_some();
     let settled = |address: &Address, step: &ReconfStep| {
         matches!(step, ReconfStep::Done | ReconfStep::GivenUp) || unreachable(builder, *address)
     };
     let all_settled = steps.iter().all(|(address, step)| settled(address, step));
     let down_again = builder.input.outage_agreed()
+        || has_ended
         || is_demoted
         || builder.state.emptied_at().is_some()
         || returned_primary::is_suspected(builder);

@@ -52,7 +52,7 @@ pub(super) struct FakeCluster {
     pub(super) stop_at: Option<String>,
     pub(super) lease: bool,
     pub(super) sightings: BTreeMap<NodeId, BTreeMap<Address, Sighting>>,
-    memories: BTreeMap<GroupId, PlannerState>,
+    pub(super) memories: BTreeMap<GroupId, PlannerState>,
     pending: Vec<(u64, Pending)>,
     proposing: BTreeSet<GroupId>,
     pub(super) dirty: BTreeSet<GroupId>,

@@ -20,6 +20,7 @@ pub(super) fn order_point(order: &Order) -> &'static str {
         Order::Hold => "hold",
         Order::Pause { .. } => "pause",
         Order::Unpause => "unpause",
+        Order::CloseClients => "close-clients",
         Order::StepDown { .. } => "step-down",
         Order::Yield { .. } => "yield",
         Order::TakeBack => "take-back",

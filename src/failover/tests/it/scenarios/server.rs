@@ -39,6 +39,8 @@ pub(super) struct Server {
     pub(super) listed_at: Option<Address>,
     pub(super) alive: bool,
     pub(super) hung: bool,
+    /// A firewall refuses the connections of the nodes, but not those of replicas.
+    pub(super) refuses_nodes: bool,
     pub(super) starts: u32,
     pub(super) started_at: u64,
     /// The application whose configuration file and folder it has.
@@ -93,6 +95,7 @@ impl Server {
             listed_at: None,
             alive: true,
             hung: false,
+            refuses_nodes: false,
             starts: 0,
             started_at: 0,
             files: "redis".to_owned(),
@@ -273,6 +276,7 @@ impl Server {
             }
             Order::Pause { ms } => self.paused_until = now + ms,
             Order::Unpause => self.paused_until = 0,
+            Order::CloseClients => {}
             Order::Disconnect | Order::Require { .. } => panic!("scenarios have no confirming-replicas"),
             Order::Hold | Order::StepDown { .. } => self.become_replica(NOWHERE, now),
             Order::Yield { to, ms, .. } => {

@@ -6,6 +6,9 @@
 //! set G failover on|off | set G failover off for MS |
 //! tick MS | kill A | hang A | resume A | restart A [empty | saved OFFSET|none KEYS] [of B | alone] | write A N [keys N] | flush A
 //! stuck A yes|no | loading A yes|no | cannot-save A yes|no | priority A N | refuse A TEXT | drop A | slaveof A B|none [by-name]
+//! firewall A yes|no: A refuses the nodes, but not its replicas
+//! node N stops|continues
+//! explain G: the state and the next attempt, by what the leader has observed
 //! start G A [saved MS] [waited MS]: `cfgserver run` asks for the role of A
 //! files A APP | held-up-for A B | evicts-above A N | full-sync A: one that never ends
 //! names | name A HOST | announce A HOST | dns HOST A|none | move A PLACE | swap A B: host names, and other addresses
@@ -71,8 +74,17 @@ pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
         ["start", group, name, options @ ..] => start(cluster, group, name, options),
         ["reset", name] => reset(cluster, name),
         ["next", name] => next_attempt(cluster, name),
+        ["explain", name] => explain(cluster, name),
         ["show", name] => show(cluster, name),
         ["crash", "leader"] => cluster.crash_leader(),
+        ["node", node, change] => {
+            match *change {
+                "stops" => cluster.alive.remove(&number(node)),
+                "continues" => cluster.alive.insert(number(node)),
+                _ => panic!("what is {line:?}?"),
+            };
+            cluster.news_of_votes = true;
+        }
         ["crash", "nodes"] => cluster.crash_nodes(),
         ["crash", "at", point @ ..] => cluster.stop_at = Some(point.join(" ")),
         ["lease", value] => cluster.lease = *value == "yes",
@@ -234,6 +246,7 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
         ("files", [application]) => server.files = (*application).to_owned(),
         ("evicts-above", [keys]) => server.keys_max = number(keys),
         ("full-sync", []) => server.begin_endless_sync(now),
+        ("firewall", [_]) => server.refuses_nodes = yes,
         ("stuck", [_]) => server.stuck = yes,
         ("loading", [_]) => server.loading = yes,
         ("cannot-save", [_]) => server.cannot_save = yes,
@@ -306,6 +319,17 @@ fn next_attempt(cluster: &mut FakeCluster, name: &str) {
     });
     let line = lines.into_iter().find(|line| line.starts_with("next attempt"));
     cluster.print(line.unwrap());
+}
+
+fn explain(cluster: &mut FakeCluster, name: &str) {
+    let (group, now) = (cluster.group(name), cluster.instant());
+    let memory = &cluster.memories[&group.id];
+    let lines = cluster.with_scene(&group, |input| planner::explain(input, memory, None, now));
+    for line in lines {
+        if line.starts_with("state") || line.starts_with("next attempt") {
+            cluster.print(line);
+        }
+    }
 }
 
 fn show(cluster: &mut FakeCluster, name: &str) {

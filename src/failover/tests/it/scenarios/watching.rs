@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cfgserver_failover::detection::Tally;
+use cfgserver_failover::detection::{Tally, cast_vote};
 use cfgserver_failover::planner::{self, PlannerInput};
 use cfgserver_model::{Address, Group, InstanceInfo, Instant, LinkState, NodeId, Sighting, Verdict};
+use cfgserver_protocol::VoteVerdict;
 
 use super::cluster::FakeCluster;
 use super::server::{Disk, Server};
@@ -14,7 +15,9 @@ const INFO_EVERY_MS: u64 = 1_000;
 
 impl FakeCluster {
     pub(super) fn reaches(&self, node: NodeId, address: Address) -> bool {
-        let answers = self.at(address).is_some_and(Server::answers);
+        let answers = self
+            .at(address)
+            .is_some_and(|server| server.answers() && !server.refuses_nodes);
         answers && !self.cut.contains(&(node, address))
     }
 
@@ -49,11 +52,15 @@ impl FakeCluster {
         let before = sighting.verdict;
         let mut info = false;
         let silent = now.since(sighting.ok_reply_at) >= group.config.effective_down_after_ms();
-        let newly_down = silent && !sighting.verdict.is_down();
         let server = self.at(address);
-        let refused = server.is_some_and(|server| !server.alive) && !self.cut.contains(&(node, address));
-        let newly_refused = refused && !sighting.refused && sighting.verdict.is_down();
-        sighting.refused = refused;
+        let refused =
+            server.is_some_and(|server| !server.alive || server.refuses_nodes) && !self.cut.contains(&(node, address));
+        let refused_after_ms = group.config.refused_after_ms;
+        let is_refused_long = refused && refused_after_ms > 0 && now.since(sighting.reply_at) >= refused_after_ms;
+        let newly_down = (silent || is_refused_long) && !sighting.verdict.is_down();
+        let signs = (refused, is_refused_long && !silent);
+        let has_new_signs = signs != (sighting.refused, sighting.is_down_early);
+        (sighting.refused, sighting.is_down_early) = signs;
         if self.reaches(node, address) {
             sighting.has_save_points = server.map(|server| server.disk == Disk::Snapshots);
             let reconnected = sighting.link == LinkState::Disconnected;
@@ -84,7 +91,7 @@ impl FakeCluster {
             }
         }
         News {
-            verdict: before != sighting.verdict || newly_refused,
+            verdict: before != sighting.verdict || has_new_signs,
             info,
         }
     }
@@ -126,10 +133,12 @@ impl FakeCluster {
         };
         for node in &self.alive {
             let Some(seen) = self.sightings.get(node) else { continue };
-            match seen.get(&group.primary).map(|sighting| sighting.verdict) {
-                Some(Verdict::Down { .. }) => tally.down += 1,
-                Some(Verdict::Up) => tally.up += 1,
-                _ => {}
+            let vote = cast_vote(group, seen.get_key_value(&group.primary).into_iter());
+            match vote.verdict {
+                _ if vote.has_ended => tally.ended += 1,
+                VoteVerdict::Down => tally.down += 1,
+                VoteVerdict::Up => tally.up += 1,
+                VoteVerdict::Unknown => {}
             }
             let up = |address: &Address| {
                 seen.get(address)

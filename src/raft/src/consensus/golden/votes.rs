@@ -16,6 +16,7 @@ pub(super) fn vote_report() -> VoteReport {
             run_id: Some(run_id('a')),
         },
         verdict,
+        has_ended: false,
         reach: Vec::from([v4(2), v6()]),
         fit: Some(BTreeSet::from([v4(2)])),
     };
