@@ -247,6 +247,11 @@ impl Simulation {
         if core.settings.confirming > 0 && core.settings.chaos_ms.is_multiple_of(32) {
             core.push(START + from.max(3_000), Event::Fault(Fault::LastConfirmer));
         }
+        if core.settings.has_large_data() {
+            let at = START + core.chance.within(from, until);
+            core.coverage.mark("fault: a load of minutes");
+            core.push(at, Event::Fault(Fault::SlowLoading));
+        }
         self.plan_region_faults();
     }
 

@@ -74,6 +74,7 @@ mod well;
 mod window;
 mod writable;
 
+pub(crate) use quorum::LOADING_PRIMARY_REPLACED;
 use scene::nodes;
 pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene, leader};
 pub(crate) use well::lawful_wait_ms;

@@ -4,7 +4,7 @@ use cfgserver_model::{AutoFailover, FailoverAbortReason, FailoverKind, ReconfSte
 use cfgserver_state::{Command, CommandOutcome, MembersChange, PlannedWorkChange};
 
 use crate::faults::{KINDS, moments};
-use crate::invariants::Invariants;
+use crate::invariants::{Invariants, LOADING_PRIMARY_REPLACED};
 use crate::record::Coverage;
 
 /// Reasons of the planner, by what their texts begin with, and their marks.
@@ -38,6 +38,7 @@ const LOST: &[(&str, &str)] = &[
 
 /// What else is marked somewhere.
 const OTHERS: &[&str] = &[
+    LOADING_PRIMARY_REPLACED,
     "abort: primary back",
     "abort: timeout",
     "client: a group moved between two lookups",
@@ -64,6 +65,7 @@ const OTHERS: &[&str] = &[
     "commit: step given up",
     "commit: step in progress",
     "commit: step sent",
+    "fault: a load of minutes",
     "fault: held order delivered after all",
     "fault: node fades",
     "fault: order delivered late",
@@ -105,6 +107,7 @@ const OTHERS: &[&str] = &[
     "lost writes: counted",
     "lost writes: none",
     "order link: closes those of the past",
+    "order: disconnect clients",
     "order: parts left out",
     "order: connection closed under it",
     "order: its link was replaced",

@@ -9,6 +9,12 @@ use crate::redis::Workload;
 /// A split takes about so long when nothing goes wrong.
 const SPLIT_MS: u64 = 6_000;
 
+const SLOW_LOAD_MS: (u64, u64) = (2_000, 20_000);
+/// The time that Redis takes for 4 to 12 GiB.
+const LARGE_LOAD_MS: (u64, u64) = (60_000, 180_000);
+/// One seed in this many has the defaults of `cfgserver init`.
+const INITIAL_DEFAULTS_EVERY: u64 = 7;
+
 /// The settings of one monitored group.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupSettings {
@@ -42,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) lag_ms: u64,
     pub(crate) sync_ms: u64,
     pub(crate) load_ms: u64,
+    /// The shortest and the longest load in [`Fault::SlowLoading`].
+    pub(crate) slow_load_ms: (u64, u64),
     /// Instances have their data in append-only files.
     pub(crate) appends: bool,
     pub(crate) write_every_ms: u64,
@@ -116,6 +124,29 @@ impl Settings {
         if self.splits_group() { 200 } else { self.sync_ms }
     }
 
+    /// Whether a primary is certain to restart, and to load for minutes.
+    pub(crate) fn has_large_data(&self) -> bool {
+        self.slow_load_ms == LARGE_LOAD_MS
+    }
+
+    /// Gives some seeds the timings of a cluster that `cfgserver init` has founded, and half of those large data sets.
+    pub(crate) fn with_initial_defaults(mut self, seed: u64) -> Self {
+        if !seed.is_multiple_of(INITIAL_DEFAULTS_EVERY) {
+            return self;
+        }
+        for group in &mut self.groups {
+            group.down_after_ms = 5_000;
+            group.refused_after_ms = 1_000;
+            group.reboot_down_after_ms = 0;
+        }
+        // Hangs and partitions must have the time to outlast down-after.
+        self.chaos_ms = self.chaos_ms.max(12_000);
+        if seed.is_multiple_of(2) {
+            self.slow_load_ms = LARGE_LOAD_MS;
+        }
+        self
+    }
+
     pub(crate) fn draw(chance: &mut Chance) -> Self {
         let nodes = *chance.pick(&[1, 3, 3, 3, 3, 3, 3, 3, 5]);
         let groups = *chance.pick(&[1, 1, 1, 1, 1, 2, 2, 3]);
@@ -144,6 +175,7 @@ impl Settings {
             lag_ms: *chance.pick(&[1, 1, 5, 50, 500]),
             sync_ms: *chance.pick(&[20, 200, 1_000, 3_000]),
             load_ms: *chance.pick(&[5, 50, 500, 4_000]),
+            slow_load_ms: SLOW_LOAD_MS,
             appends: chance.permille(500),
             write_every_ms: *chance.pick(&[70, 70, 200, 200, 1_000, 1_000, 20_000]),
             calm_ms: 1_200,
@@ -207,6 +239,7 @@ impl Settings {
             lag_ms: *chance.pick(&[1, 5, 50]),
             sync_ms: *chance.pick(&[100, 2_000, 5_000]),
             load_ms: *chance.pick(&[5, 100, 2_000]),
+            slow_load_ms: SLOW_LOAD_MS,
             appends: chance.permille(400),
             write_every_ms: *chance.pick(&[100, 300, 2_000]),
             calm_ms: 3_000,

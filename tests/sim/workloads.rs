@@ -98,6 +98,7 @@ fn goals() -> Vec<&'static str> {
         "commit: open, emptied",
         "commit: quarantine",
         "commit: repaired master",
+        "fault: a load of minutes",
         "run: starts a primary",
         "run: starts a replica",
         "run: starts detached",

@@ -32,7 +32,7 @@ pub(crate) struct Simulation {
 impl Simulation {
     pub(crate) fn new(seed: u64, draw: fn(&mut Chance) -> Settings, story: Story) -> Self {
         let mut chance = Chance::new(seed);
-        let settings = draw(&mut chance);
+        let settings = draw(&mut chance).with_initial_defaults(seed);
         let invariants = match settings.workloads {
             Some(_) if settings.confirming > 0 => Invariants::about_confirmed_writes(),
             Some(_) => Invariants::about_data(),

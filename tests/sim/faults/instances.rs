@@ -139,7 +139,8 @@ impl Simulation {
             return;
         }
         let (name, now) = (self.name(who), self.core.now);
-        let ms = self.core.chance.within(2_000, 20_000);
+        let (shortest_ms, longest_ms) = self.core.settings.slow_load_ms;
+        let ms = self.core.chance.within(shortest_ms, longest_ms);
         self.says(format!("{name} is restarted and loads for {ms} ms"));
         self.core.fleet.stop(who, now);
         self.core.fleet.start(who, true, ms, now);

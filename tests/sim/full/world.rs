@@ -109,7 +109,7 @@ impl SimulatedCluster {
     pub(crate) fn new(seed: u64, story: Story) -> Self {
         network_faults::clear();
         let mut chance = Chance::new(seed);
-        let settings = Settings::draw(&mut chance);
+        let settings = Settings::draw(&mut chance).with_initial_defaults(seed);
         let (low, high) = settings.delay_ms;
         let mut sim = turmoil::Builder::new()
             .rng_seed(chance.next())

@@ -1,5 +1,5 @@
 //! No failover is opened by itself with fewer than the group's quorum of nodes that, of late, judged that very primary
-//! Down; nor while a majority of them has seen it Up for longer than an old vote can count.
+//! Down, or could see that its process had ended; nor while a majority of them has seen it Up for longer than an old vote can count.
 //!
 //! Two ways in have rules of their own: a primary that says that it is a replica (one node's word is enough), and one
 //! that came back empty.
@@ -14,6 +14,9 @@ use crate::fact::Fact;
 const LATELY_MS: u64 = 1_500 + 800;
 /// INFO of a primary that says that it is a replica is at most this old when a failover is opened for that.
 const SAID_MS: u64 = 2_000;
+
+/// A goal of the sweeps.
+pub(crate) const LOADING_PRIMARY_REPLACED: &str = "a failover is opened while the restarted primary loads";
 
 #[derive(Default)]
 pub(super) struct Quorum;
@@ -55,6 +58,13 @@ impl Invariant for Quorum {
         // What arrived while the leader stood still is read when it goes on.
         let leader_paused_ms = scene.node(*leader).paused_ms;
         scene.judges(self.name());
+        let has_ended = has_ended(scene, group);
+        if scene
+            .server_at(group.primary)
+            .is_some_and(|server| has_ended && server.loading(scene.now()))
+        {
+            scene.judges(LOADING_PRIMARY_REPLACED);
+        }
         let lately = |node: &NodeScene| {
             let at = scene.judged_down_at(node.id, group.id, group.primary);
             let judged = at.is_some_and(|at| scene.now() - at < LATELY_MS + node.paused_ms + leader_paused_ms);
@@ -63,7 +73,7 @@ impl Invariant for Quorum {
                 return false;
             }
             // Another life of it may have thought so.
-            judged || !node.running || scene.now() - node.started_at < LATELY_MS
+            judged || has_ended || !node.running || scene.now() - node.started_at < LATELY_MS
         };
         let judged = nodes(scene).filter(lately).count() as u32;
         if judged < needed {
@@ -91,6 +101,13 @@ impl Invariant for Quorum {
         }
         Ok(())
     }
+}
+
+/// Whether the recorded process of the primary no longer runs at its address.
+fn has_ended(scene: &dyn Scene, group: &Group) -> bool {
+    let recorded = group.primary_member().and_then(|member| member.run_id.clone());
+    let server = scene.server_at(group.primary);
+    server.is_none_or(|server| !server.running || recorded.is_some_and(|run_id| run_id != server.run_id()))
 }
 
 /// The primary is a replica, or said so when the leader asked last: it may be a primary again by the decision of another

@@ -28,6 +28,9 @@ impl Simulation {
         let waited = self.core.now - self.quiet.since;
         // An instance that comes back last is a fault of its own: somebody may have to wait out down-after for it.
         let started_at = self.core.fleet.servers.iter().map(|server| server.started_at).max();
+        // A load of minutes is a fault that lasts until it ends.
+        let loaded_at = self.core.fleet.servers.iter().map(|server| server.loading_until).max();
+        let started_at = started_at.max(loaded_at.filter(|_| self.core.settings.has_large_data()));
         let started_ms = started_at.unwrap_or_default().saturating_sub(self.quiet.since);
         let stage = Stage {
             core: &self.core,
