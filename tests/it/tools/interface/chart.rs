@@ -15,6 +15,8 @@ use super::facts::{Facts, name};
 use super::snapshot::Snapshots;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/packaging/chart");
+/// The exit code of `scripts/lib/helm` on a machine that cannot install it, such as a plain Debian.
+const UNAVAILABLE: i32 = 69;
 const TYPES: [&str; 7] = ["array", "boolean", "integer", "null", "number", "object", "string"];
 const FEATURES: &[&str] = &[
     "groups[0].name=main",
@@ -53,6 +55,10 @@ impl<'a> Helm<'a> {
     fn find(lab: &'a Lab) -> Option<Self> {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/lib/helm");
         let output = Command::new(script).output().unwrap();
+        if output.status.code() == Some(UNAVAILABLE) {
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            return None;
+        }
         if !output.status.success() {
             skip(&String::from_utf8_lossy(&output.stderr));
             return None;
