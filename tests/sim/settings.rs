@@ -129,7 +129,13 @@ impl Settings {
         self.slow_load_ms == LARGE_LOAD_MS
     }
 
-    /// Gives some seeds the timings of a cluster that `cfgserver init` has founded, and half of those large data sets.
+    /// Whether that restart is all that happens to a healthy group.
+    pub(crate) fn has_only_a_crash(&self) -> bool {
+        self.has_large_data() && self.faults == 0
+    }
+
+    /// Gives some seeds the timings of a cluster that `cfgserver init` has founded, and half of those large data sets. In some of
+    /// those workloads nothing else goes wrong.
     pub(crate) fn with_initial_defaults(mut self, seed: u64) -> Self {
         if !seed.is_multiple_of(INITIAL_DEFAULTS_EVERY) {
             return self;
@@ -143,6 +149,9 @@ impl Settings {
         self.chaos_ms = self.chaos_ms.max(12_000);
         if seed.is_multiple_of(2) {
             self.slow_load_ms = LARGE_LOAD_MS;
+        }
+        if seed.is_multiple_of(6) && self.workloads.is_some() && self.confirming == 0 {
+            self.faults = 0;
         }
         self
     }

@@ -1,11 +1,11 @@
 //! No failover is opened by itself with fewer than the group's quorum of nodes that, of late, judged that very primary
-//! Down, or could see that its process had ended; nor while a majority of them has seen it Up for longer than an old vote can count.
+//! Down, or have noticed that its process has really ended; nor while a majority of them has seen it Up for longer than an old vote can count.
 //!
 //! Two ways in have rules of their own: a primary that says that it is a replica (one node's word is enough), and one
 //! that came back empty.
 
 use cfgserver_failover::planner::FleetLookup;
-use cfgserver_model::{FailoverKind, Group, NodeId, Role, Sighting, Verdict};
+use cfgserver_model::{FailoverKind, Group, LinkState, NodeId, Role, Sighting, Verdict};
 
 use super::{Invariant, NodeScene, Scene, nodes};
 use crate::fact::Fact;
@@ -73,7 +73,10 @@ impl Invariant for Quorum {
                 return false;
             }
             // Another life of it may have thought so.
-            judged || has_ended || !node.running || scene.now() - node.started_at < LATELY_MS
+            judged
+                || has_ended && has_noticed_end(scene, node.id, group)
+                || !node.running
+                || scene.now() - node.started_at < LATELY_MS
         };
         let judged = nodes(scene).filter(lately).count() as u32;
         if judged < needed {
@@ -108,6 +111,15 @@ fn has_ended(scene: &dyn Scene, group: &Group) -> bool {
     let recorded = group.primary_member().and_then(|member| member.run_id.clone());
     let server = scene.server_at(group.primary);
     server.is_none_or(|server| !server.running || recorded.is_some_and(|run_id| run_id != server.run_id()))
+}
+
+/// Whether a node has lost its connection to the recorded process.
+fn has_noticed_end(scene: &dyn Scene, node: NodeId, group: &Group) -> bool {
+    let recorded = group.primary_member().and_then(|member| member.run_id.as_ref());
+    scene.sighting(node, group.id, group.primary).is_some_and(|seen| {
+        let is_other = seen.last_info.is_some_and(|info| Some(&info.run_id) != recorded);
+        is_other || seen.link == LinkState::Disconnected
+    })
 }
 
 /// The primary is a replica, or said so when the leader asked last: it may be a primary again by the decision of another

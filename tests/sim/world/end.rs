@@ -11,6 +11,8 @@ use crate::pool::PARTED;
 const QUIET_MS: u64 = 60_000;
 /// A named limit excuses a group only after this time: until then the situation may resolve.
 const EXCUSED_MS: u64 = 30_000;
+/// The promised time without writes after a crash and a restart.
+const CRASH_MS: u64 = 3_000;
 /// How often that is looked at.
 pub(super) const LOOK_MS: u64 = 200;
 
@@ -26,6 +28,7 @@ impl Simulation {
     /// Is all well?
     pub(super) fn look(&mut self) -> Result<(), String> {
         let waited = self.core.now - self.quiet.since;
+        self.check_writes_are_back(waited)?;
         // An instance that comes back last is a fault of its own: somebody may have to wait out down-after for it.
         let started_at = self.core.fleet.servers.iter().map(|server| server.started_at).max();
         // A load of minutes is a fault that lasts until it ends.
@@ -64,6 +67,21 @@ impl Simulation {
                 Ok(())
             }
             Err(why) => Err(format!("{} s after the last fault: {why}", waited / 1_000)),
+        }
+    }
+
+    /// After a plain crash, clients must not be kept on a primary that loads.
+    fn check_writes_are_back(&self, waited_ms: u64) -> Result<(), String> {
+        if !self.core.settings.has_only_a_crash() || waited_ms < CRASH_MS {
+            return Ok(());
+        }
+        let mut primaries = (0..self.core.settings.groups.len()).filter_map(|group| self.primary_of(group));
+        match primaries.find(|who| self.core.fleet.servers[*who].loading(self.core.now)) {
+            Some(who) => Err(format!(
+                "{} is still the primary, and loads beside its replicas",
+                self.core.fleet.servers[who].name
+            )),
+            None => Ok(()),
         }
     }
 

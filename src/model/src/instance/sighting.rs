@@ -347,17 +347,14 @@ impl Sighting {
 
     /// Whether the recorded process of a member has ended: its port is closed, or another process has it.
     pub fn shows_end_of(&self, member: &Member) -> bool {
-        self.is_closed() || self.successor_of(member).is_some()
+        self.refused || self.successor_of(member).is_some()
     }
 
     /// Whether the recorded process of a member has ended, and no other one serves at its address yet.
     pub fn is_vacant(&self, member: &Member) -> bool {
-        self.is_closed() || self.successor_of(member).is_some_and(|info| info.loading)
-    }
-
-    /// A port forwarder without a server behind it accepts connections and closes them, which only the failure detector counts.
-    fn is_closed(&self) -> bool {
-        self.refused || self.is_down_early
+        // A port forwarder without a server behind it accepts connections and closes them, which only the failure detector counts.
+        let is_closed = self.refused || self.is_down_early;
+        is_closed || self.successor_of(member).is_some_and(|info| info.loading)
     }
 
     fn successor_of(&self, member: &Member) -> Option<&InstanceInfo> {

@@ -73,6 +73,12 @@ pub(super) fn away_ms(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -
     Some(primary_end(builder, replica)?.since(current_until(builder, replica)?))
 }
 
+/// Whether a replica that kept running was paused or cut off when the primary's process ended. Its link does not show for how long.
+pub(crate) fn was_absent_at_the_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
+    let ended = builder.state.ended_primary.as_ref();
+    has_replicated(replica.info) && ended.is_some_and(|ended| ended.absent.contains(&replica.address))
+}
+
 /// Whether the process has only what it loaded when it started.
 pub(crate) fn is_from_files(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
     is_restarted(builder, replica) && !has_replicated(replica.info)
@@ -264,7 +270,7 @@ fn positions(info: &InstanceInfo) -> impl Iterator<Item = ReplicationPosition> {
 
 /// Returns the member's replication lag by the samples of the primary's offset. Also detects a replica that stalled, or
 /// whose packets were dropped, while its link is up.
-pub(super) fn lag_ms(
+pub(crate) fn lag_ms(
     builder: &PlanBuilder<'_>,
     ObservedReplica { address, info, .. }: ObservedReplica<'_>,
 ) -> DurationMs {

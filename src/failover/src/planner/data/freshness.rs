@@ -74,8 +74,8 @@ pub(super) fn staleness(
     match age::gap(builder, replica) {
         Gap::None | Gap::Idle if is_restarted => Some((DataGrade::Recent, why)),
         _ if is_stale(builder, replica, is_restarted) => stale,
-        Gap::None => None,
-        Gap::Idle => Some((DataGrade::Recent, why)),
+        Gap::None if !age::was_absent_at_the_end(builder, replica) => None,
+        Gap::None | Gap::Idle => Some((DataGrade::Recent, why)),
         Gap::Known(_) => Some((DataGrade::Behind, why)),
         Gap::Unknown => Some((DataGrade::Uncertain, why)),
     }

@@ -1,6 +1,6 @@
 //! The one rule for waiting: a failover waits as many seconds as its best candidate is known to lack, for a named instance that may still
-//! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown. A replica that has only its files
-//! may lack more than is known, so it also gives a primary with files the time to start.
+//! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown. A replica that left before the primary
+//! may lack more than is known, so it can also give a primary with files the time to start.
 
 use cfgserver_model::{
     Address, DurationMs, InstanceInfo, Instant, Member, OrderBy, Role, Sighting, Timestamp, Verdict,
@@ -26,14 +26,15 @@ pub(crate) fn awaited(
     }
     let group = builder.group;
     let is_automatic = purpose == SelectionPurpose::Outage && !builder.input.is_taken_over();
-    let awaits_files = is_automatic && age::is_from_files(builder, replica) && may_restart_with_more(builder);
+    let may_restart = is_automatic && may_restart_with_more(builder);
     let lack = lacking_writes(builder, purpose, replica, grade);
     let on = lack.map_or(group.primary, |lack| lack.on);
     let Some(limit_ms) = group.config.accept_loss_after_ms else {
+        let awaits_files = may_restart && age::is_from_files(builder, replica);
         return (awaits_files || lack.is_some()).then_some((on, None));
     };
     let since = wait_start(builder, replica);
-    let restart_end = restart_end(builder, replica).filter(|_| awaits_files);
+    let restart_end = restart_end(builder, replica).filter(|_| may_restart);
     let restart_ms = restart_end.map_or(0, |end| end.since(since));
     let gap_ms = lack.map_or(0, |lack| lack.gap_ms.unwrap_or(limit_ms));
     let wait_ms = restart_ms.saturating_add(gap_ms).min(limit_ms);
@@ -105,15 +106,17 @@ fn may_restart_with_more(builder: &PlanBuilder<'_>) -> bool {
     !is_ephemeral(builder, primary) && member.is_some_and(|member| may_return_with_more(builder, primary, member))
 }
 
-/// Returns until when the primary may be expected back, if the whole group is being restarted and this replica was stopped first.
+/// Returns until when the primary has to start again, if it outlasted this replica.
 ///
-/// With refused-after, the role moves on as the instances stop, so the last one alone has the last writes. It may well start last, too.
+/// The short timings that come with refused-after are meant for a complete replica. They would otherwise turn the restart of a primary
+/// into a loss, above all when a whole group is stopped: the role then moves on, and the last instance alone has the last writes.
 fn restart_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
     let stopped_at = builder.sighting(builder.group.primary)?.continuity.served_until?;
-    let has_started_since = builder.sighting(replica.address)?.continuity.ready_at > stopped_at;
-    let has_stopped_first = age::current_until(builder, replica).is_none_or(|at| at.plus(AT_ONCE_MS) < stopped_at);
-    let is_restart = builder.group.config.refused_after_ms > 0 && has_started_since && has_stopped_first;
-    is_restart.then(|| stopped_at.plus(freshness::SIMULTANEOUS_MS))
+    let ready_at = builder.sighting(replica.address)?.continuity.ready_at;
+    let has_left_first = age::current_until(builder, replica).is_none_or(|at| at.plus(AT_ONCE_MS) < stopped_at)
+        || age::was_absent_at_the_end(builder, replica);
+    let is_awaited = builder.group.config.refused_after_ms > 0 && has_left_first;
+    is_awaited.then(|| stopped_at.max(ready_at).plus(freshness::SIMULTANEOUS_MS))
 }
 
 /// Whether the keys that an empty replica lacks exist on a disk or on a running member, which would be overwritten as its replica.

@@ -1,7 +1,7 @@
 //! Replaces a primary whose process has ended, without waiting for down-after or for its successor process to load.
 //!
 //! A closed port alone proves nothing, because a firewall looks the same, and a restarted primary may have the only copy of the last
-//! writes. So no replica may still have a link, and the candidate must have been connected to the end. Otherwise down-after applies,
+//! writes. So no replica may still have a link, and an eligible one must have been connected to the end. Otherwise down-after applies,
 //! and a primary that loads is awaited.
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use cfgserver_model::{Address, DurationMs, GroupConfig, InstanceInfo, Instant, V
 
 use crate::planner::candidates::selection::{SelectionPurpose, select};
 use crate::planner::data::freshness::has_replicated;
-use crate::planner::data::{DataGrade, ObservedReplica, grade_data};
+use crate::planner::data::{DataGrade, ObservedReplica, age, grade_data};
 use crate::planner::durability::fencing;
 use crate::planner::durability::witnesses::answer;
 use crate::planner::plan_builder::PlanBuilder;
@@ -20,7 +20,7 @@ use crate::planner::stages::no_failover::{self, FRESH_INFO_MS};
 /// How often replicas are read while one still shows a link.
 const POLL_MS: DurationMs = 250;
 /// A failover rests on INFO that was requested at most this long ago: the primary may have finished loading since.
-const RECENT_MS: DurationMs = 500;
+const RECENT_MS: DurationMs = 2_000;
 /// A replica notices within this time that the primary has closed its link.
 const NOTICE_MS: DurationMs = 500;
 /// A replica that is merely busy answers within this time.
@@ -33,7 +33,7 @@ pub(crate) struct EndedPrimary {
     since: Instant,
     /// Replicas that were paused or cut off at the end. They notice it only when they return, and then look as if they had been
     /// connected throughout.
-    absent: BTreeSet<Address>,
+    pub(crate) absent: BTreeSet<Address>,
 }
 
 impl EndedPrimary {
@@ -61,8 +61,12 @@ impl EndedPrimary {
 
 /// Whether a replica had stopped answering this node when the primary's process ended.
 fn was_unresponsive(builder: &PlanBuilder<'_>, replica: Address, ended_at: Instant) -> bool {
+    let primary = builder.sighting(builder.group.primary);
+    let served_until = primary.and_then(|seen| seen.continuity.served_until);
     builder.sighting(replica).is_some_and(|seen| {
-        let was_down = matches!(seen.verdict, Verdict::Down { since } if since <= ended_at);
+        // Every node remembers a return from Down, so this holds on a new leader too.
+        let has_returned = served_until.is_some_and(|until| seen.continuity.ready_at > until);
+        let was_down = has_returned || matches!(seen.verdict, Verdict::Down { since } if since <= ended_at);
         let asked_at = seen.ping_sent_at.filter(|at| *at <= ended_at);
         was_down || asked_at.is_some_and(|at| builder.now.since(at) > SLOW_REPLY_MS)
     })
@@ -151,9 +155,9 @@ pub(crate) fn doubt(builder: &PlanBuilder<'_>) -> Option<Doubt> {
         return Some(Doubt::StillLinked(replica));
     }
     let selection = select(builder.input, builder.state, SelectionPurpose::Outage, builder.now);
-    let is_complete = selection
-        .chosen
-        .is_some_and(|(candidate, _)| was_connected_to_the_end(builder, candidate));
+    // A replica that ranks above a complete one has at least its data.
+    let mut eligible = selection.eligible.iter();
+    let is_complete = eligible.any(|replica| was_connected_to_the_end(builder, *replica));
     (!is_complete).then_some(Doubt::NoCompleteReplica)
 }
 
@@ -176,15 +180,11 @@ fn was_connected_to_the_end(builder: &PlanBuilder<'_>, address: Address) -> bool
     let Some((member, (info, _))) = builder.group.members.get(&address).zip(builder.info(address)) else {
         return false;
     };
-    let ended = builder.state.ended_primary.as_ref();
-    let was_absent = ended.is_some_and(|ended| ended.absent.contains(&address));
     let info = &*info;
-    let grade = grade_data(
-        builder,
-        SelectionPurpose::Outage,
-        ObservedReplica { address, member, info },
-    );
-    !was_absent && has_replicated(info) && grade == Ok(DataGrade::Current)
+    let replica = ObservedReplica { address, member, info };
+    let is_current = grade_data(builder, SelectionPurpose::Outage, replica) == Ok(DataGrade::Current);
+    // The grade tolerates some lag, but the primary's files may have those writes.
+    is_current && has_replicated(info) && age::lag_ms(builder, replica) == 0
 }
 
 /// Whether the members have answered a recent request for INFO, or had the time to. Otherwise asks them, or waits.

@@ -354,7 +354,7 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
         .entered_at
         .plus(builder.group.config.failover_timeout_ms);
     let is_demoted = matches!(demoted(builder), DemotionStatus::Yes);
-    let has_ended = ended_primary::overdue_since(builder).is_some();
+    let has_ended = ended_primary::overdue_since(builder).is_some() && ended_primary::linked_replica(builder).is_none();
     let settled = |address: &Address, step: &ReconfStep| {
         matches!(step, ReconfStep::Done | ReconfStep::GivenUp) || unreachable(builder, *address)
     };
