@@ -165,7 +165,7 @@ def main():
         page = partitions.report
     elif given.defaults is not None and given.stories is None:
         page = defaults.report
-    text, reached = page.lines(results)
+    text, reached = report.lines(results, given.defaults is not None) if page is report else page.lines(results)
     print()
     print("\n".join(text))
     print(f"raw numbers: {raw}")

@@ -84,8 +84,9 @@ fn the_defaults_of_init_survive_apply_and_restore_and_spare_imported_groups() {
 
     let conf = write_sentinel_conf(&lab);
     let file = run(&node, &["import", "--format", "toml", &conf]);
+    let (shared, group) = file.split_once("[groups.imported]").unwrap();
     for line in ["down-after-milliseconds = 30000", "refused-after-milliseconds = 0"] {
-        assert!(file.contains(line), "{file}");
+        assert!(group.contains(line) && !shared.contains(line), "{file}");
     }
     run(&node, &["import", &conf, "--apply"]);
     expect_timings(&node, "imported", SENTINEL);

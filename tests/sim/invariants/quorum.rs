@@ -113,12 +113,12 @@ fn has_ended(scene: &dyn Scene, group: &Group) -> bool {
     server.is_none_or(|server| !server.running || recorded.is_some_and(|run_id| run_id != server.run_id()))
 }
 
-/// Whether a node has lost its connection to the recorded process.
+/// Whether a node has lost its connection to the recorded process, or has been refused another.
 fn has_noticed_end(scene: &dyn Scene, node: NodeId, group: &Group) -> bool {
     let recorded = group.primary_member().and_then(|member| member.run_id.as_ref());
     scene.sighting(node, group.id, group.primary).is_some_and(|seen| {
         let is_other = seen.last_info.is_some_and(|info| Some(&info.run_id) != recorded);
-        is_other || seen.link == LinkState::Disconnected
+        is_other || seen.refused || seen.link == LinkState::Disconnected
     })
 }
 

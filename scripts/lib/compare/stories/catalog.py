@@ -269,7 +269,8 @@ def leftover_dump_file(d: Deployment) -> None:
     replica.start()
 
 
-@story()
+@story(with_defaults=TradeOff("The replica was stopped first, so cfgserver gives the primary 30 s to restart, and keeps the writes that only it has.",
+                              extra_downtime_s=10))
 def reboot_replica_first(d: Deployment) -> None:
     """Both instances reboot with AOF; the replica is back 15 s before the primary."""
     primary, replica = d.start(config=AOF)

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::text::{count, format_loss, shell};
 use cfgserver_model::{
-    AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LinkState, LostWrites,
-    NodeId, ReconfStep, Role, Switch, UnmanagedReason, Verdict,
+    AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LostWrites, NodeId,
+    ReconfStep, Role, Switch, UnmanagedReason, Verdict,
 };
 use cfgserver_protocol::VoteVerdict;
 
@@ -108,16 +108,16 @@ fn state(input: &PlannerInput<'_>) -> String {
 
 /// Describes what this node sees at the address of a primary whose process has ended.
 fn vacancy(input: &PlannerInput<'_>) -> &'static str {
-    if is_primary_connected(input) {
+    if is_primary_loading(input) {
         "has restarted, and is loading its data"
     } else {
         "refuses connections"
     }
 }
 
-fn is_primary_connected(input: &PlannerInput<'_>) -> bool {
+fn is_primary_loading(input: &PlannerInput<'_>) -> bool {
     let seen = input.sightings.get(&input.group.primary);
-    seen.is_some_and(|seen| seen.link == LinkState::Connected)
+    seen.is_some_and(|seen| !seen.refused && seen.last_info.as_ref().is_some_and(|info| info.loading))
 }
 
 /// Says when a primary whose process has ended is replaced, once the nodes agree on that.
@@ -132,7 +132,7 @@ fn early_attempt(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
     }
     Some(match ended_primary::doubt(&builder) {
         None => "at once".to_owned(),
-        Some(doubt) if is_primary_connected(input) => format!("none while the primary loads, because {doubt}"),
+        Some(doubt) if is_primary_loading(input) => format!("none while the primary loads, because {doubt}"),
         Some(doubt) => format!("after down-after-milliseconds, because {doubt}"),
     })
 }

@@ -723,6 +723,9 @@ impl InstanceProbe {
         if rules.recorded_role != before.recorded_role {
             // Subscribers know the instance as down under its former role: publish it as down under the new one, too.
             self.announce_verdict(Verdict::Unknown, turn);
+            // A former primary that has just restarted takes the writes of clients with the old address, until it is seen and demoted.
+            self.pause.reset();
+            self.connect_at = self.connect_at.min(now);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The one rule for waiting: a failover waits as many seconds as its best candidate is known to lack, for a named instance that may still
-//! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown. A replica that left before the primary
-//! may lack more than is known, so it can also give a primary with files the time to start.
+//! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown. A replica that was away when the primary
+//! failed may lack more than is known, so it can also give a primary with files the time to start.
 
 use cfgserver_model::{
     Address, DurationMs, InstanceInfo, Instant, Member, OrderBy, Role, Sighting, Timestamp, Verdict,
@@ -106,17 +106,27 @@ fn may_restart_with_more(builder: &PlanBuilder<'_>) -> bool {
     !is_ephemeral(builder, primary) && member.is_some_and(|member| may_return_with_more(builder, primary, member))
 }
 
-/// Returns until when the primary has to start again, if it outlasted this replica.
+/// Returns until when the primary has to start again, if this replica was stopped or away when the primary failed.
 ///
 /// The short timings that come with refused-after are meant for a complete replica. They would otherwise turn the restart of a primary
 /// into a loss, above all when a whole group is stopped: the role then moves on, and the last instance alone has the last writes.
 fn restart_end(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Option<Instant> {
-    let stopped_at = builder.sighting(builder.group.primary)?.continuity.served_until?;
     let ready_at = builder.sighting(replica.address)?.continuity.ready_at;
-    let has_left_first = age::current_until(builder, replica).is_none_or(|at| at.plus(AT_ONCE_MS) < stopped_at)
-        || age::was_absent_at_the_end(builder, replica);
-    let is_awaited = builder.group.config.refused_after_ms > 0 && has_left_first;
-    is_awaited.then(|| stopped_at.max(ready_at).plus(freshness::SIMULTANEOUS_MS))
+    let stopped_at = builder.sighting(builder.group.primary)?.continuity.served_until;
+    let was_away = match stopped_at {
+        Some(stopped_at) => {
+            let has_left_first = age::current_until(builder, replica).is_none_or(|at| at.plus(AT_ONCE_MS) < stopped_at);
+            has_left_first && ready_at > stopped_at || age::was_absent_at_the_end(builder, replica)
+        }
+        // This node was restarted along with the group, and has not seen the order in which the instances stopped.
+        None => age::is_from_files(builder, replica),
+    };
+    let is_awaited = builder.group.config.refused_after_ms > 0 && was_away;
+    is_awaited.then(|| {
+        ready_at
+            .max(stopped_at.unwrap_or_default())
+            .plus(freshness::SIMULTANEOUS_MS)
+    })
 }
 
 /// Whether the keys that an empty replica lacks exist on a disk or on a running member, which would be overwritten as its replica.

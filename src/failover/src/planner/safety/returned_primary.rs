@@ -317,6 +317,20 @@ fn was_copied(builder: &PlanBuilder<'_>) -> bool {
     seen.any(|(info, _)| is_fully_synced_replica(builder, &info))
 }
 
+/// Returns the offset that a former primary's append-only file reaches, if the restarted primary persists nothing. That one can only have
+/// loaded the file of a full resync, which is older than its own promotion.
+fn kept_by_predecessor(
+    builder: &PlanBuilder<'_>,
+    rival: ObservedReplica<'_>,
+    returned: &SuspectPrimary,
+) -> Option<u64> {
+    let has_lost_its_data = returned.is_restarted && waiting::is_ephemeral(builder, builder.group.primary);
+    let has_own_file = rival.info.aof == AofState::InUse && age::is_from_files(builder, rival);
+    let replaced = builder.group.switches_from(rival.address).next_back()?;
+    let fork = replaced.fork.as_ref().filter(|_| has_lost_its_data && has_own_file)?;
+    Some(fork.position().offset)
+}
+
 fn has_more(
     builder: &PlanBuilder<'_>,
     rival: ObservedReplica<'_>,
@@ -369,9 +383,11 @@ fn has_more(
     let has_none_confirmed = group.manages_minimum() && primary.replicas.is_empty();
     let is_replaceable =
         || returned.is_emptied || has_none_confirmed || builder.now <= returned.replaceable_until && !is_stale();
+    let in_file = kept_by_predecessor(builder, rival, returned);
     let end = match returned.began_with {
         InitialData::AtMost(loaded) => {
-            let has_more_keys = replica.keys > loaded && !missing_keys::are_deleted_later(builder, replica);
+            let is_ahead = replica.keys > loaded || in_file.is_some();
+            let has_more_keys = is_ahead && !missing_keys::are_deleted_later(builder, replica);
             return has_more_keys && is_replaceable() && kept_its_data(builder, rival);
         }
         InitialData::Blank => {
@@ -392,7 +408,7 @@ fn has_more(
     let has = own
         .clone()
         .or(replica.fork_position().filter(is_shared))
-        .map_or(0, |at| at.offset);
+        .map_or(in_file.unwrap_or_default(), |at| at.offset);
     let written = primary.primary_offset.saturating_sub(end);
     // A restarted replica has no backlog, so after a manual promotion only its unsaved changes reveal client writes.
     let is_restarted = member.old == Some(StaleReason::Restarted) || member.was_restarted(replica);
