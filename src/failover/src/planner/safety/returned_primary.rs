@@ -398,7 +398,8 @@ fn has_more(
             return is_replaceable() && was_in_sync && replica.has_lasting_keys() && kept_its_data(builder, rival);
         }
         InitialData::Until(end) if primary.primary_offset <= end || !is_stale() => end,
-        InitialData::Until(_) | InitialData::Unknown => return false,
+        InitialData::Until(_) => return false,
+        InitialData::Unknown => return in_file.is_some() && is_replaceable(),
     };
     let is_newest = same_replid(replica.lineage.as_ref(), group.primary_lineage());
     // Offsets continue across switches. A replica that restarted as a master has the stream up to its own fork.
