@@ -24,42 +24,18 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 11_025_736,
-        variant: 0,
+        variant: 16,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored from a backup that is two failovers old, and the primary then loses its data. Redis keeps two \
             replication ids, so no instance shows one that the backup knows",
     },
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
-        seed: 2_251_313_288_000_010_025,
-        variant: 0,
-        invariant: "a split loses no write",
-        cause: "A proxy has not been restarted since before the last failover, and the split promotes that former primary. The proxy sends \
-            it keys of the other half",
-    },
-    ExpectedFailure {
-        simulator: &groups::SIMULATOR,
-        seed: 2_719_918_933_000_007_925,
-        variant: 0,
-        invariant: "the best replica is chosen",
-        cause: "The primary dies twice, and no node has seen its last replication id. With commits of over a second, only one replica is on \
-            record with that id when the failover opens, and it has 172 bytes less than the other",
-    },
-    ExpectedFailure {
-        simulator: &groups::SIMULATOR,
         seed: 2_719_918_933_000_009_556,
-        variant: 0,
+        variant: 637,
         invariant: "only the committed candidate is promoted",
         cause: "Both replicas copy an emptied primary just before their promotions, which are aborted. One takes a write as a stray master, \
             and the other is promoted",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 8_205_454,
-        variant: 380,
-        invariant: "65 s after the last fault: shard-1: A2 is no primary",
-        cause: "A switchover is undone after the old primary has stepped down, and before any replica vouches. The primary restarts as \
-            a replica whose files show no position. No write is lost, and status names the command",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -73,7 +49,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_014_835,
         variant: 0,
-        invariant: "66 s after the last fault: shard-1: A0 is no primary",
+        invariant: "65 s after the last fault: shard-1: A0 is no primary",
         cause: "One of two replicas restarts with the primary, under cfgserver run. The other has every write that two \
             confirmed, but the protection in force was one, and no sample shows it to be newer than the primary's \
             snapshot",
@@ -81,7 +57,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_080_625_838_000_004_123,
-        variant: 97,
+        variant: 71,
         invariant: "60 s after the last fault: A1 has Minimum",
         cause: "The nodes are restored just after a failover, from a backup from before it. The group waits for an operator, and \
             the former primary keeps its minimum",
@@ -103,21 +79,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             of the key, so counting its commands takes the lost one for kept, and it is not sent back",
     },
     ExpectedFailure {
-        simulator: &groups::SIMULATOR,
-        seed: 4_189_252_792_000_001_073,
-        variant: 0,
-        invariant: "the last copy is not overwritten",
-        cause: "An operator makes the new primary a replica 0.1 s after a failover. By its last INFO it has all writes of the old primary, \
-            which is pointed at it without a loss report. Redis cannot make REPLICAOF depend on the state of the source",
-    },
-    ExpectedFailure {
-        simulator: &groups::SIMULATOR,
-        seed: 4_189_252_792_000_019_170,
-        variant: 0,
-        invariant: "only the group's own instances are ordered",
-        cause: "An unrelated server takes the address of an instance 50 ms after that has joined, before the leader has recorded its paths",
-    },
-    ExpectedFailure {
         simulator: &redis_clusters::SIMULATOR,
         seed: 2_655_263_809_000_000_120,
         variant: 0,
@@ -126,17 +87,9 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             at new addresses. It then wins an election with its outdated slots",
     },
     ExpectedFailure {
-        simulator: &groups::SIMULATOR,
-        seed: 1_014_201_016_000_004_414,
-        variant: 0,
-        invariant: "a split loses no write",
-        cause: "An instance of another group takes the dead primary's address, and is promoted there 0.6 s after the failover. One proxy \
-            has not restarted yet, and still sends the first group's keys to that address",
-    },
-    ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 844_346_117_000_015_217,
-        variant: 0,
+        variant: 8,
         invariant: "65 s after the last fault: A0 has Minimum",
         cause: "With a setting of 2, the primary restarts empty, one replica copies it, and another restarts from files that show no \
             position. No write is lost, and status names the command",
@@ -144,31 +97,23 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 844_346_117_000_016_041,
-        variant: 0,
-        invariant: "confirmed writes survive: A4 lacks",
+        variant: 14,
+        invariant: "confirmed writes survive: A2 lacks",
         cause: "On Redis 6, the primary restarts without keys, and two replicas copy it before they are disconnected. They confirm a write \
             that leaves no key, so they look emptied, and a replica of the earlier process is promoted",
     },
     ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 3_471_317_869_000_002_489,
-        variant: 0,
+        variant: 282,
         invariant: "65 s after the last fault: shard-1: A1 does not follow A0",
         cause: "All instances restart from files that show no position, and clients empty the primary's queue before the replicas are \
             attached. No INFO shows a key again, so the replicas seem to have the only ones",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_092_044_032_000_008_436,
-        variant: 56,
-        invariant: "60 s after the last fault: shard-1: A2 is no primary",
-        cause: "The nodes are restored while a failover has disconnected the replicas, from a backup that is several switches old. The \
-            group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_008_717,
-        variant: 133,
+        variant: 738,
         invariant: "60 s after the last fault: shard-1: A0 is no primary",
         cause: "The primary crashes just after the former one has returned as a replica, which cannot show what it confirmed. The \
             primary returns at another address, and the group waits for an operator",
@@ -176,15 +121,15 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_092_044_032_000_011_209,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A0 is not at",
+        variant: 754,
+        invariant: "60 s after the last fault: shard-1: A1 is not at",
         cause: "All instances restart empty at each other's addresses, and the primary then moves again, to other paths. Its host name is \
             not followed to a server with other files, and no replica was in sync with the group",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 7_033_975,
-        variant: 176,
+        variant: 5_047,
         invariant: "one primary takes writes",
         cause: "With a setting of 2, the isolated primary's only replica loses its host and reconnects within the lease. Redis counts \
             both connections, and accepts unconfirmed writes for another second",
@@ -192,7 +137,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_494_009_890_000_018_959,
-        variant: 374,
+        variant: 796,
         invariant: "60 s after the last fault: shard-1: A1 is no primary",
         cause: "The setting is turned off after a restore from an old backup, and the last primary has lost its data. No replica shows \
             a replication id that the backup knows",
@@ -200,7 +145,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_477_334_207_000_017_799,
-        variant: 151,
+        variant: 13,
         invariant: "the primary keeps taking writes",
         cause: "The leader dies right after a promotion, which the next one aborts because the candidate is cut off. The old primary \
             starts with its minimum, and without a replica",
@@ -223,17 +168,9 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             at it before any client has written. The loss is reported",
     },
     ExpectedFailure {
-        simulator: &groups::SIMULATOR,
-        seed: 3_983_297_469_000_017_892,
-        variant: 0,
-        invariant: "one candidate per group and epoch",
-        cause: "An instance of another group takes the new primary's address before the replicas are repointed, and the failover's \
-            record gets a placeholder address. No second instance is promoted",
-    },
-    ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_357_386_989_000_002_347,
-        variant: 194,
+        variant: 3,
         invariant: "one primary takes writes",
         cause: "With a setting of 2, a replica of a former primary that restarted behind a partition loses its host and reconnects. \
             Redis counts both connections",
@@ -249,7 +186,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_357_386_989_000_003_051,
-        variant: 0,
+        variant: 2,
         invariant: "65 s after the last fault: A0 has Minimum",
         cause: "With a setting of 2, the primary restarts empty, one replica copies it, and the candidate restarts from files that \
             show no position. No write is lost, and the group waits for an operator",
@@ -265,15 +202,15 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_357_386_989_000_007_223,
-        variant: 33,
-        invariant: "60 s after the last fault: A1 has Minimum",
+        variant: 7,
+        invariant: "60 s after the last fault: A0 has Minimum",
         cause: "The nodes are restored just after a failover, from a backup that is several switches old. The new primary has no \
             replica yet, and the group waits for an operator",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 1_357_386_989_000_014_744,
-        variant: 0,
+        variant: 1,
         invariant: "confirmed writes survive: A1 lacks",
         cause: "The primary loses its data, and the only replica with the last write has restarted from files that show no position. \
             That write has emptied a queue, so the replica looks emptied, and another one, also without keys, is promoted",
@@ -295,17 +232,9 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             priority 0. No write is lost, and status names the command",
     },
     ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 4_192_430_023_000_016_868,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
-        cause: "The nodes are restored after an aborted failover has disconnected the replicas. The primary waits under cfgserver run \
-            for an operator",
-    },
-    ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 3_305_859_948_000_002_724,
-        variant: 0,
+        variant: 1_171,
         invariant: "a primary with less data is not started",
         cause: "On Redis 6, the primary restarts twice under cfgserver run while the addresses change. The replica has copied the \
             process in between, which no node saw, so nothing proves that it has more",
@@ -313,7 +242,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 3_305_859_948_000_012_565,
-        variant: 0,
+        variant: 226,
         invariant: "the last copy is not overwritten",
         cause: "The nodes are restored from a backup that lacks a failover, while the new primary is down. It returns as a replica \
             from its old configuration file, with one write that the former primary lacks",
@@ -321,7 +250,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 3_305_859_948_000_013_603,
-        variant: 0,
+        variant: 149,
         invariant: "65 s after the last fault: shard-1: A1 is no primary",
         cause: "The nodes are restored from a backup that lacks a failover, after the new primary has restarted with other paths. No \
             instance shows a replication id that the backup knows",
@@ -329,7 +258,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &groups::SIMULATOR,
         seed: 1_733_070_543_000_003_753,
-        variant: 0,
+        variant: 5_160,
         invariant: "the last copy is not overwritten",
         cause: "An unrelated server takes the address of the new primary 30 ms after its promotion, and all other instances restart \
             from files that show no position. They are pointed at it",
@@ -345,7 +274,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_535_807_312_000_001_982,
-        variant: 0,
+        variant: 5_074,
         invariant: "confirmed writes survive: a1 lacks",
         cause: "The primary loses its data, and its only replica restarts from an old snapshot. The later writes are left only on \
             instances that an operator has removed from the group",
@@ -369,64 +298,48 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_535_807_312_000_012_409,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A3 is no primary",
+        variant: 5_007,
+        invariant: "60 s after the last fault: shard-1: A2 is no primary",
         cause: "The nodes are restored during a failover, from a backup that is several switches old, and the setting is turned off. No \
             instance shows a replication id that the backup knows",
     },
     ExpectedFailure {
-        simulator: &workloads::SIMULATOR,
-        seed: 4_121_835_102_000_002_912,
-        variant: 0,
-        invariant: "a primary with less data is not started",
-        cause: "The new primary restarts under cfgserver run just after the old one was pointed at it. The old one still has the writes \
-            that the failover gave up, and whose loss is reported",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 2_173_202_636_000_000_990,
-        variant: 0,
-        invariant: "confirmed writes survive: A1 has the confirmed",
-        cause: "On Redis 6, the candidate restarts empty 1 ms after its promotion, while the other replica syncs with the restarted old \
-            primary. Neither shows a replication id of the group",
-    },
-    ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_173_202_636_000_009_061,
-        variant: 0,
-        invariant: "confirmed writes survive: A4 lacks",
+        variant: 62,
+        invariant: "confirmed writes survive: A2 lacks",
         cause: "On Redis 6, the primary restarts with an emptied queue, which looks like lost data. A replica syncs with it and confirms \
             writes that leave no key, and a replica of the earlier process is promoted",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_173_202_636_000_016_053,
-        variant: 0,
-        invariant: "confirmed writes survive: A0 has the confirmed",
+        variant: 2,
+        invariant: "confirmed writes survive: A1 has the confirmed",
         cause: "The primary restarts empty during the first sync of its only replica, and is accepted. The replica then finishes \
             loading, and counts as never in sync",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_173_202_636_000_002_609,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        variant: 3,
+        invariant: "60 s after the last fault: shard-1: A1 is no primary",
         cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
             operator",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_173_202_636_000_014_861,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        variant: 18,
+        invariant: "65 s after the last fault: shard-1: A0 is no primary",
         cause: "The nodes are restored while a failover has disconnected the replicas. The primary waits under cfgserver run for an \
             operator",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 2_173_202_636_000_005_965,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        variant: 5_078,
+        invariant: "1275 s after the last fault: shard-1: A2 is no primary",
         cause: "The primary restarts under cfgserver run while a former primary is a confirmer, and not yet demoted. That one cannot \
             show what it confirmed, and the group waits for an operator",
     },
@@ -441,8 +354,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_002_813,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A1 is no primary",
+        variant: 6,
+        invariant: "60 s after the last fault: shard-1: A2 is no primary",
         cause: "The primary restarts under cfgserver run before a former primary vouches as a confirmer, and the group waits for an \
             operator",
     },
@@ -472,7 +385,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_005_157,
-        variant: 0,
+        variant: 20,
         invariant: "65 s after the last fault: A2 has Minimum",
         cause: "The primary restarts with a whole append-only file, whose last writes have shortened a queue. It seems to lack keys, no \
             replica is proven to have every confirmed write, and the group waits for an operator",
@@ -487,14 +400,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 3_388_605_128_000_010_128,
-        variant: 0,
-        invariant: "80 s after the last fault: A0 has Minimum",
-        cause: "The primary restarts with a whole append-only file, whose last writes have shortened a queue. It seems to lack keys, no \
-            replica is proven to have every confirmed write, and the group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_012_336,
         variant: 0,
         invariant: "60 s after the last fault: A0 has Minimum",
@@ -504,15 +409,15 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_012_505,
-        variant: 0,
-        invariant: "60 s after the last fault: A2 has Minimum",
+        variant: 640,
+        invariant: "60 s after the last fault: A1 has Minimum",
         cause: "On Redis 6, the primary restarts from an old snapshot, and no replica is proven to have every confirmed write. No write \
             is lost, and status names the command",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_012_683,
-        variant: 0,
+        variant: 84,
         invariant: "60 s after the last fault: A0 has Minimum",
         cause: "With a setting of 2, the primary restarts empty, one replica copies it, and another restarts from files that show no \
             position. The group waits for an operator",
@@ -520,7 +425,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_014_352,
-        variant: 0,
+        variant: 5_091,
         invariant: "65 s after the last fault: A1 has Minimum",
         cause: "The primary restarts from files that show no position, and the only replica with its writes has priority 0. The group \
             waits for an operator",
@@ -543,35 +448,11 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 3_388_605_128_000_016_759,
-        variant: 0,
-        invariant: "60 s after the last fault: shard-1: A1 is no primary",
-        cause: "The primary restarts after it has stepped down in a switchover, from files that show no position. No write is lost, and \
-            the group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 3_388_605_128_000_017_514,
-        variant: 0,
+        variant: 292,
         invariant: "60 s after the last fault: A1 has Minimum",
         cause: "Both instances of a pair restart just after a promotion, the primary twice. Neither shows a replication id that is on \
             record, and the group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 371_677_403_000_001_420,
-        variant: 0,
-        invariant: "confirmed writes survive: A1 lacks",
-        cause: "The primary loses its data, and the only replica with the last writes has restarted from files that show no position. \
-            Those writes have emptied a queue, so it looks emptied, and a replica that still has jobs is promoted",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 371_677_403_000_004_725,
-        variant: 0,
-        invariant: "65 s after the last fault: A0 has Minimum",
-        cause: "On Redis 6, the primary restarts from files that show no position, and a replica has restarted or resynced. The group \
-            waits for an operator",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
@@ -592,8 +473,8 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 371_677_403_000_010_295,
-        variant: 0,
-        invariant: "65 s after the last fault: shard-1: A2 serves",
+        variant: 24,
+        invariant: "65 s after the last fault: shard-1: A0 serves",
         cause: "The nodes are restored from a backup that is several switches old, while the primary is down. It returns with \
             replication ids that the backup does not know, and is not adopted",
     },
@@ -601,7 +482,7 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         simulator: &confirmed_writes::SIMULATOR,
         seed: 371_677_403_000_013_059,
         variant: 0,
-        invariant: "confirmed writes survive: A1 has the confirmed",
+        invariant: "confirmed writes survive: A2 has the confirmed",
         cause: "The primary restarts empty after clients have emptied its queue. The replicas lack those deletions, so their keys count \
             as deleted. The loss is reported",
     },
@@ -615,30 +496,6 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
-        seed: 371_677_403_000_013_817,
-        variant: 0,
-        invariant: "80 s after the last fault: A2 has Minimum",
-        cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
-            The group waits for an operator",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 371_677_403_000_014_370,
-        variant: 0,
-        invariant: "confirmed writes survive: A0 lacks",
-        cause: "On Redis 6, all instances crash during a switchover, and return with an empty queue and without a position. The one that \
-            is promoted lacks writes that have left no key",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 371_677_403_000_015_074,
-        variant: 0,
-        invariant: "confirmed writes survive: A2 has the confirmed",
-        cause: "The primary restarts empty after clients have emptied its queue. The replicas lack those deletions, so their keys count \
-            as deleted. The loss is reported",
-    },
-    ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
         seed: 371_677_403_000_016_978,
         variant: 0,
         invariant: "65 s after the last fault: shard-1: A0 is no primary",
@@ -648,16 +505,16 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 371_677_403_000_017_812,
-        variant: 0,
-        invariant: "confirmed writes survive: A1 has the confirmed",
+        variant: 36,
+        invariant: "confirmed writes survive: A0 has the confirmed",
         cause: "On Redis 6, the primary restarts, and clients empty its queue before the replicas are attached again. It then restarts \
             empty, which matches its last state, and the replicas are attached to it. The loss is reported",
     },
     ExpectedFailure {
         simulator: &confirmed_writes::SIMULATOR,
         seed: 371_677_403_000_018_181,
-        variant: 0,
-        invariant: "60 s after the last fault: A0 has Minimum",
+        variant: 10,
+        invariant: "60 s after the last fault: A1 has Minimum",
         cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
             The group waits for an operator",
     },
@@ -670,17 +527,9 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
             emptied queue, and the group waits for an operator",
     },
     ExpectedFailure {
-        simulator: &confirmed_writes::SIMULATOR,
-        seed: 371_677_403_000_018_485,
-        variant: 0,
-        invariant: "65 s after the last fault: A1 has Minimum",
-        cause: "On Redis 6, a new primary restarts from files that show no position, before every possible confirmer has synced with it. \
-            The group waits for an operator",
-    },
-    ExpectedFailure {
         simulator: &workloads::SIMULATOR,
         seed: 96_058_316_000_016_196,
-        variant: 0,
+        variant: 40,
         invariant: "65 s after the last fault: shard-1: A1 is no primary",
         cause: "On Redis 6, the former primary returns with other paths, and is quarantined. The new primary restarts as its replica, \
             from an old configuration file, so all members copy a quarantined instance and wait for an operator",
@@ -692,6 +541,22 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         invariant: "a primary loses a slot with keys",
         cause: "The replica of a slot's source restarts 50 ms after the move, and the source dies half a second later. The replica wins \
             the election with its outdated slots, and the new owner deletes the keys",
+    },
+    ExpectedFailure {
+        simulator: &workloads::SIMULATOR,
+        seed: 1_568,
+        variant: 0,
+        invariant: "a primary that restarted with its data stays: A0 replaces A1",
+        cause: "The successor of a primary that loads for a minute crashes too, and restarts from an old snapshot. It serves until the \
+            first has loaded, and is then replaced, because it has fewer writes",
+    },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 589,
+        variant: 0,
+        invariant: "80 s after the last fault: A0 has Minimum",
+        cause: "The primary is cut off just after a replica has joined, before that one vouches as a confirmer. It restarts from files \
+            that show no position, and the group waits for an operator",
     },
 ];
 
