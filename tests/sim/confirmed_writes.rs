@@ -91,7 +91,6 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
 /// Like `regression_seeds`, for failures that only a variant of the seed has shown.
 pub(crate) const REGRESSION_VARIANTS: &[(u64, u64)] = &[
     (2_080_625_838_000_003_009, 62),
-    (1_477_334_207_000_000_778, 302),
     (1_357_386_989_000_002_347, 110),
     (3_056_926_329_000_003_856, 28),
 ];

@@ -558,6 +558,14 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "The primary is cut off just after a replica has joined, before that one vouches as a confirmer. It restarts from files \
             that show no position, and the group waits for an operator",
     },
+    ExpectedFailure {
+        simulator: &confirmed_writes::SIMULATOR,
+        seed: 1_477_334_207_000_000_778,
+        variant: 64,
+        invariant: "60 s after the last fault: shard-1: A0 is no primary",
+        cause: "The nodes are restored in the middle of a switchover, from a backup that is several switches old. No instance shows a \
+            replication id that the backup knows, and the group waits for an operator",
+    },
 ];
 
 impl ExpectedFailure {

@@ -37,6 +37,8 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         8_001_368,
         8_013_381,
         507,
+        610,
+        644,
         3_528,
         4_490,
         40_513,

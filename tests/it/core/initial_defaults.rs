@@ -113,6 +113,8 @@ fn the_defaults_of_init_survive_apply_and_restore_and_spare_imported_groups() {
 fn an_existing_cluster_ignores_the_option_and_opts_in_with_a_fleet_file() {
     let lab = Lab::bare();
     let mut node = Node::alone(&lab);
+    // A new cluster enables inheritance a moment after it is ready, or with its first fleet file.
+    node.apply_fleet("[defaults]\nparallel-syncs = 2\n");
     monitor(&node, "before", "11");
     node.terminate();
     node.add_words(&OPTION);

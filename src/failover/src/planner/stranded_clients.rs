@@ -92,6 +92,17 @@ fn is_recent(builder: &PlanBuilder<'_>, switch: &Switch) -> bool {
     builder.input.times.log.0.saturating_sub(switch.at.0) < INHERITED_MS
 }
 
+/// Whether the probe of a former primary may have been disconnected along with its clients a moment ago. A switchover back to it must not
+/// be refused for that.
+pub(super) fn may_have_closed_probe(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let last = builder.group.switches_from(address).next_back();
+    last.zip(builder.sighting(address)).is_some_and(|(switch, seen)| {
+        let switched_at = builder.instant_of(switch.at);
+        let has_survived = seen.reply_at >= switched_at && !seen.refused;
+        has_survived && builder.now.since(switched_at) <= LATE_NODE_MS + CONNECT_MS
+    })
+}
+
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let (group, Some(stranded)) = (builder.group, builder.state.stranded_clients.as_deref()) else {
         return;

@@ -24,7 +24,7 @@ use crate::planner::durability::witnesses;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::in_sync;
 use crate::planner::safety::identity::{Identity, claimed_elsewhere, related, same_replid};
-use crate::planner::{PlannerInput, PlannerState, same_process};
+use crate::planner::{PlannerInput, PlannerState, same_process, stranded_clients};
 
 /// A replica without an acceptable reply for this long is no candidate: five of Sentinel's ping periods.
 const SILENCE_MS_MAX: DurationMs = 5_000;
@@ -572,7 +572,7 @@ fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<Ins
         return Err(Ineligible::Unresponsive);
     }
     let linked = sighting.link == LinkState::Connected || builder.state.link_is_open(address);
-    if linked {
+    if linked || stranded_clients::may_have_closed_probe(builder, address) {
         Ok((info, facts_at))
     } else {
         Err(Ineligible::Disconnected)

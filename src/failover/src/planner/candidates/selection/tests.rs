@@ -1,5 +1,5 @@
 use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
-use cfgserver_model::{Continuity, Group, Lineage, ServerRelease, Sighting};
+use cfgserver_model::{Continuity, Group, Lineage, ServerRelease, Sighting, Switch};
 use cfgserver_state::State;
 
 use super::*;
@@ -543,4 +543,26 @@ fn the_newest_release_is_promoted_last() {
         Some(ADDRESSES[2]),
         "both have the same"
     );
+}
+
+#[test]
+fn a_former_primary_stays_eligible_while_its_clients_are_disconnected_again() {
+    let (mut group, mut seen) = healthy();
+    group.switches.push(Switch {
+        revision: 1,
+        from: ADDRESSES[1],
+        from_host: None,
+        to: group.primary,
+        epoch: 1,
+        at: Timestamp(0),
+        automatic: false,
+        fork: None,
+        from_run_id: None,
+        to_run_id: None,
+    });
+    (seen.link, seen.reply_at) = (LinkState::Disconnected, NOW);
+    assert_eq!(reason(&group, seen.clone(), SelectionPurpose::Coordinated), None);
+    seen.refused = true;
+    let unfit = reason(&group, seen, SelectionPurpose::Coordinated);
+    assert_eq!(unfit, Some(Ineligible::Disconnected));
 }
