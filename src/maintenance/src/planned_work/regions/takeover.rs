@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_failover::planner::{SelectionPurpose, promotion_blocker};
+use cfgserver_failover::planner::{Ineligible, SelectionPurpose, promotion_blocker};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::text::{count, count_with_verb, data_size, format_duration, shell};
 use cfgserver_model::{
@@ -187,14 +187,15 @@ fn best(look: GroupView<'_>, is_there: impl Fn(&Address) -> bool) -> Result<(Add
         match look.with_planner_input(|input, memory| {
             promotion_blocker(input, memory, SelectionPurpose::Forced, *address, look.now)
         }) {
-            Some(why) => against.push(format!("{address} {why}")),
-            None => {
+            // The takeover waives the proof of confirmed writes, which is checked last.
+            None | Some(Ineligible::Unconfirmed(_)) => {
                 let has = info(address).map_or(0, |info| info.replica_offset);
                 // Also use the lag that the primary reported: it is older, but its offsets are from the same moment.
                 let listed = group.replication_lag_bytes(*address, |address| info(&address).map(|info| &**info));
                 let behind = written.saturating_sub(has).max(listed.unwrap_or(0));
                 fit.push((behind, look.hindrance(*address).is_some(), *address));
             }
+            Some(why) => against.push(format!("{address} {why}")),
         }
     }
     let best = fit.into_iter().min().map(|(behind, _, address)| (address, behind));
