@@ -86,9 +86,9 @@ fn wait_keys_seen(node: &Node) {
     });
 }
 
-fn minimum(client: &mut Client) -> [String; 2] {
+fn minimum(mut call: impl FnMut(&[&str]) -> Value) -> [String; 2] {
     ["min-replicas-to-write", "min-replicas-max-lag"]
-        .map(|name| client.call(&["CONFIG", "GET", name]).field(name).unwrap().to_owned())
+        .map(|name| call(&["CONFIG", "GET", name]).field(name).unwrap().to_owned())
 }
 
 /// Whether the instance has Redis's defaults, both in memory and in its file.
@@ -98,7 +98,7 @@ fn has_defaults(redis: &Redis) -> bool {
     let mut saved = file
         .lines()
         .filter(|line| line.starts_with("min-replicas-") || line.starts_with("min-slaves-"));
-    saved.all(is_default) && minimum(&mut redis.client().unwrap()) == DEFAULTS
+    saved.all(is_default) && minimum(|words| redis.call(words)) == DEFAULTS
 }
 
 /// Adds each number to a set, and has a replica confirm it.
@@ -152,12 +152,12 @@ fn a_primary_without_replicas_accepts_writes_and_only_an_operator_replaces_it() 
     let mut group = Group::start(&lab, GROUP, 2);
     let node = protect(&lab, &group);
     let (old, returning) = (group.members[0].port, group.members[1].port);
-    assert_eq!(minimum(&mut group.at(old).client().unwrap()), MANAGED);
+    assert_eq!(minimum(|words| group.at(old).call(words)), MANAGED);
     assert!(group.members[1..].iter().all(has_defaults));
 
     group.members[1..].iter_mut().for_each(Redis::kill);
     wait_until("the minimum is lowered", SOON, || {
-        minimum(&mut group.at(old).client().unwrap())[0] == "0"
+        minimum(|words| group.at(old).call(words))[0] == "0"
     });
     wait_writable(group.at(old));
     assert_eq!(status(&node, &[GROUP])["confirmed-writes"]["in-force"], 0);
@@ -569,7 +569,7 @@ fn turning_the_setting_off_restores_the_defaults_on_every_instance() {
     let mut group = Group::start(&lab, GROUP, 2);
     let node = protect(&lab, &group);
     let new = switch_over(&node, &mut group);
-    assert_eq!(minimum(&mut group.at(new).client().unwrap()), MANAGED);
+    assert_eq!(minimum(|words| group.at(new).call(words)), MANAGED);
 
     set(&mut node.client(), GROUP, SETTING, 0);
     wait_until("every instance has the defaults", SOON, || {
@@ -613,7 +613,7 @@ fn a_fleet_file_turns_the_setting_on_and_conflicts_are_refused_with_their_reason
         &["SENTINEL", "REMOVE", GROUP],
         "would keep min-replicas-to-write",
     );
-    assert_eq!(minimum(&mut group.members[0].client().unwrap()), MANAGED);
+    assert_eq!(minimum(|words| group.members[0].call(words)), MANAGED);
 }
 
 #[test]
@@ -648,7 +648,7 @@ fn a_supervised_group_fails_over_and_its_old_primary_returns_as_a_replica() {
     (0..2).for_each(|pod| pods.start_with(pod, &options, &[]));
     pods.wait_ready();
     wait_protected(&pods);
-    assert_eq!(minimum(&mut pods.direct(0)), MANAGED);
+    assert_eq!(minimum(|words| pods.direct(0).call(words)), MANAGED);
     write_confirmed(&mut pods.direct(0), 0..10);
 
     pods.kill(0);

@@ -183,12 +183,22 @@ impl Redis {
 
     #[track_caller]
     pub fn call(&self, words: &[&str]) -> Value {
-        self.client().unwrap().call(words)
+        self.request(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
     /// One request; `None` when there is no answer.
     pub fn try_call(&self, words: &[&str]) -> Option<Value> {
-        self.client().and_then(|mut client| client.try_call(words)).ok()
+        self.request(words).ok()
+    }
+
+    /// Reconnects once, as applications do: the leader disconnects all clients of a former primary a moment after a switch.
+    fn request(&self, words: &[&str]) -> io::Result<Value> {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        let send = || self.client()?.try_call(words);
+        match send() {
+            Err(error) if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => send(),
+            result => result,
+        }
     }
 
     /// A line of its INFO; empty when it does not answer or has no such line.
