@@ -11,8 +11,9 @@ use crate::operate::design::{ACCEPT_LOSS, ACCEPT_LOSS_MS, has_writer, region_of}
 use crate::operate::fleet::DOWN_AFTER_MS;
 use crate::operate::run::{REPLICATED_MS, Run};
 
-/// How long clients write after the snapshot. One from the last seconds of the primary would be promoted at once.
-const WRITES_MS: u64 = 8_000;
+/// How long clients write after the snapshot. A failover waits as long as the snapshot is known to lack, and the primary's offset is
+/// sampled only every 10 s.
+const WRITES_MS: u64 = ACCEPT_LOSS_MS + 11_000;
 /// Longer than the nodes need to agree on an outage, and to promote a replica. Far shorter than the default wait.
 const FAILOVER_MS: u64 = 20_000;
 /// Longer than the nodes need to agree on an outage, and to see the replica that is back.
