@@ -317,15 +317,17 @@ fn was_copied(builder: &PlanBuilder<'_>) -> bool {
     seen.any(|(info, _)| is_fully_synced_replica(builder, &info))
 }
 
-/// Returns the offset that a former primary's append-only file reaches, if the restarted primary persists nothing. That one can only have
-/// loaded the file of a full resync, which is older than its own promotion.
+/// Returns the offset that a former primary's files are taken to reach, if they show none and the restarted primary persists nothing.
+/// That one can only have loaded the file of a full resync, which is older than its own promotion.
 fn kept_by_predecessor(
     builder: &PlanBuilder<'_>,
     rival: ObservedReplica<'_>,
     returned: &SuspectPrimary,
 ) -> Option<u64> {
     let has_lost_its_data = returned.is_restarted && waiting::is_ephemeral(builder, builder.group.primary);
-    let has_own_file = rival.info.aof == AofState::InUse && age::is_from_files(builder, rival);
+    let shows_position = rival.info.aof != AofState::InUse && matches!(rival.info.loaded, LoadedKeys::Snapshot(_));
+    let has_own_file =
+        !shows_position && !waiting::is_ephemeral(builder, rival.address) && age::is_from_files(builder, rival);
     let replaced = builder.group.switches_from(rival.address).next_back()?;
     let fork = replaced.fork.as_ref().filter(|_| has_lost_its_data && has_own_file)?;
     Some(fork.position().offset)
