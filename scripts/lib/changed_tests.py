@@ -44,7 +44,7 @@ AFFECTS = {
     r"tests/hosts/": {"hosts"},
     r"tests/clients/": {"clients", "regions"},
     r"(docs/|README\.md$)": {"tools", "core", "hosts"},
-    r"docs/(operations/ansible|security/authentication)\.md": {"clients"},
+    r"docs/(operations/(ansible|wait)|security/authentication)\.md": {"clients"},
     r"docs/internals/testing\.md": {"sim"},
     **{rf"tests/it/{folder}[/.]": {folder} | users_of(folder) for folder in FOLDERS},
 }

@@ -53,7 +53,8 @@ impl Installed {
         Some(command)
     }
 
-    fn node(&self, name: &str) -> Option<Command> {
+    /// A program for Node.js, with ioredis and node-redis.
+    pub(crate) fn node(&self, name: &str) -> Option<Command> {
         let folder = has_program("node").then(|| self.0.get("node"))??;
         let mut command = Command::new("node");
         command.arg(program(name)).env("NODE_PATH", folder.join("node_modules"));

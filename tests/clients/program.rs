@@ -101,10 +101,24 @@ impl Program {
                 .find_map(port)
                 .is_some_and(|port| read_from.contains(&port))
         });
+        self.wait_more_writes();
+    }
+
+    /// Waits until further writes are acknowledged.
+    #[track_caller]
+    pub(crate) fn wait_more_writes(&mut self) {
         let mark = self.mark();
         self.wait("writes are acknowledged", mark, |lines| {
             let wrote = |line: &&Line| matches!(line.report, Report::Wrote(_));
             lines.iter().filter(wrote).count() >= TRAFFIC
+        });
+    }
+
+    /// Waits until the program reports a failed write after `mark`.
+    #[track_caller]
+    pub(crate) fn wait_failure(&mut self, mark: usize) {
+        self.wait("a write fails", mark, |lines| {
+            lines.iter().any(|line| matches!(line.report, Report::Failed))
         });
     }
 
