@@ -21,7 +21,7 @@ use cfgserver_state::sentinel::{RenderedEvent, render_event};
 pub(crate) use parents::Parent;
 pub(crate) use proxies::{Proxy, Step};
 use view::with_view;
-pub(crate) use writers::Waiter;
+pub(crate) use writers::{ADVICE_FOLLOWED, Waiter};
 
 use crate::core::Core;
 use crate::event::Event;

@@ -1,6 +1,7 @@
 //! What goes wrong. What kind and when is decided before the run, to whom when it happens.
 
 mod instances;
+mod model;
 mod network;
 mod nodes;
 mod regions;
@@ -8,6 +9,7 @@ mod restore;
 mod traps;
 
 use cfgserver_model::NodeId;
+pub(crate) use model::{Budget, Mode, PRIMARY_RESTARTS_INSIDE, WHOLE_MS};
 pub(crate) use traps::Trap;
 
 use crate::core::START;
@@ -72,6 +74,12 @@ pub(crate) enum Fault {
     Restore,
     AllServersCrash,
     HostDown,
+    PrimaryLosesPower,
+    ServerLosesPower,
+    AllLosePower,
+    ForGood,
+    FileRewritten,
+    FileReplaced,
     ServerUp {
         who: Index,
         keeps_data: bool,
@@ -190,38 +198,52 @@ pub(crate) const WORKLOAD_KINDS: &[(Fault, &str)] = &[
     (Fault::Restore, "fault: restore"),
 ];
 
-/// The kinds that the simulator of confirmed writes draws.
+/// The kinds that the simulator of confirmed writes draws. The first ones end processes and cut no link; the last ones are beyond the
+/// fault model, however few instances restart.
 pub(crate) const CONFIRMED_WRITES_KINDS: &[(Fault, &str)] = &[
+    (Fault::PrimaryCrash, "fault: primary crash"),
+    (Fault::PrimaryCrash, "fault: primary crash"),
+    (Fault::ServerCrash, "fault: replica crash"),
+    (Fault::ServerCrash, "fault: replica crash"),
+    (Fault::PrimaryFlap, "fault: primary flap"),
+    (Fault::PrimaryEmptied, "fault: primary emptied"),
+    (Fault::SlowLoading, "fault: slow loading"),
+    (Fault::AllServersCrash, "fault: all instances crash"),
+    (Fault::PrimaryLosesPower, "fault: power cut of the primary"),
+    (Fault::PrimaryLosesPower, "fault: power cut of the primary"),
+    (Fault::ServerLosesPower, "fault: power cut of an instance"),
+    (Fault::AllLosePower, "fault: power cut of all instances"),
+    (Fault::PrimaryAndLeader, "fault: primary and leader"),
+    (Fault::RestartAndLeader, "fault: new leader while a primary restarts"),
+    (Fault::LeaderCrash, "fault: leader crash"),
+    (Fault::AllNodesCrash, "fault: all nodes crash"),
     (Fault::Partition, "fault: partition"),
     (Fault::Partition, "fault: partition"),
     (Fault::Partition, "fault: partition"),
     (Fault::LinkCut, "fault: one replica cut from its primary"),
     (Fault::LinkCut, "fault: one replica cut from its primary"),
+    (Fault::LastConfirmer, "fault: the last confirming replica restarts"),
     (Fault::PrimaryWithMinority, "fault: primary with a minority"),
     (Fault::ServerFromNodes, "fault: instance cut from nodes"),
     (Fault::ServerFromNodes, "fault: instance cut from nodes"),
     (Fault::ServerFromServers, "fault: instance cut from instances"),
     (Fault::NodeFromServers, "fault: node cut from instances"),
-    (Fault::PrimaryCrash, "fault: primary crash"),
-    (Fault::PrimaryCrash, "fault: primary crash"),
-    (Fault::ServerCrash, "fault: replica crash"),
-    (Fault::ServerCrash, "fault: replica crash"),
     (Fault::PrimaryHang, "fault: primary hang"),
     (Fault::ServerHang, "fault: replica hang"),
-    (Fault::PrimaryFlap, "fault: primary flap"),
-    (Fault::PrimaryEmptied, "fault: primary emptied"),
-    (Fault::AllServersCrash, "fault: all instances crash"),
-    (Fault::HostDown, "fault: host down"),
-    (Fault::PrimaryAndLeader, "fault: primary and leader"),
-    (Fault::LeaderCrash, "fault: leader crash"),
     (Fault::LeaderPause, "fault: leader pause"),
     (Fault::IsolateLeader, "fault: leader isolated"),
-    (Fault::AllNodesCrash, "fault: all nodes crash"),
     (Fault::ClockJump, "fault: clock jump"),
+    (Fault::Trap, "fault: trap"),
+    (Fault::Trap, "fault: trap"),
     (Fault::Restore, "fault: restore"),
-    (Fault::Trap, "fault: trap"),
-    (Fault::Trap, "fault: trap"),
+    (Fault::FileRewritten, "fault: somebody rewrites a file"),
+    (Fault::FileReplaced, "fault: a file is replaced"),
 ];
+
+/// Those of [`CONFIRMED_WRITES_KINDS`] that make no running instance unreachable.
+pub(crate) const RESTART_KINDS: &[(Fault, &str)] = CONFIRMED_WRITES_KINDS.split_at(16).0;
+/// Those that the fault model has.
+pub(crate) const INSIDE_KINDS: &[(Fault, &str)] = CONFIRMED_WRITES_KINDS.split_at(CONFIRMED_WRITES_KINDS.len() - 3).0;
 
 pub(crate) const FALSE_ALARM_KINDS: &[(Fault, &str)] = &[(Fault::PrimaryHang, "fault: primary hang")];
 
@@ -243,9 +265,8 @@ impl Simulation {
             core.coverage.mark(name);
             core.push(at, Event::Fault(fault));
         }
-        // Not drawn: the stories of most seeds stay as they are.
-        if core.settings.confirming > 0 && core.settings.chaos_ms.is_multiple_of(32) {
-            core.push(START + from.max(3_000), Event::Fault(Fault::LastConfirmer));
+        if core.settings.mode == Mode::ForGood {
+            return core.push(START + from, Event::Fault(Fault::ForGood));
         }
         if core.settings.has_large_data() {
             let at = START + core.chance.within(from, until);
@@ -325,6 +346,16 @@ impl Simulation {
             Fault::Restore => self.restore(),
             Fault::AllServersCrash => self.crash_all(group),
             Fault::HostDown => self.host_down(any_server),
+            Fault::PrimaryLosesPower => self.power_cut(primary.unwrap_or(any_server)),
+            Fault::ServerLosesPower => self.power_cut(any_server),
+            Fault::AllLosePower => {
+                let own =
+                    (0..self.core.fleet.servers.len()).filter(|who| self.core.fleet.servers[*who].home == Some(group));
+                Vec::from_iter(own).into_iter().for_each(|who| self.power_cut(who));
+            }
+            Fault::ForGood => self.fail_for_good(primary.unwrap_or(any_server)),
+            Fault::FileRewritten => self.rewrite_file(any_server),
+            Fault::FileReplaced => self.replace_file(primary.unwrap_or(any_server)),
             Fault::ServerUp { who, keeps_data } => self.start_server(who, keeps_data),
             Fault::HostUp { who } => self.host_up(who),
             Fault::ServerWakes => self.streams(),
@@ -404,10 +435,13 @@ impl Simulation {
                 self.nodes[id as usize - 1].start(&mut self.core);
             }
         }
-        // With `confirming-replicas`, a group may rightly wait for ever for an instance that stays away.
+        // With `confirming-replicas`, only the mode `ForGood` leaves instances away.
         let all_return = self.core.settings.confirming > 0;
         for who in 0..self.core.fleet.servers.len() {
             self.core.fleet.servers[who].hung_until = 0;
+            if self.budget.lost.contains(&who) {
+                continue;
+            }
             if !self.core.fleet.servers[who].host_up {
                 self.host_up(who);
             } else if !self.core.fleet.servers[who].running && (self.core.chance.permille(850) || all_return) {

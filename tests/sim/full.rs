@@ -41,6 +41,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     seeds: faults::SCRIPTS.len() as u64,
     goals,
     rare_goals: &[],
+    shares: &[],
     long_sweep: 500,
     run,
 };

@@ -130,6 +130,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         "unfit: resyncing",
         "unfit: unseen",
     ],
+    shares: &[],
     long_sweep: 20_000,
     run: |seed, story| {
         let draw = match seed % 100 {

@@ -17,7 +17,7 @@
 //! | 13 observation is local | no file: what a node shows without a majority is asked of real processes |
 //! | 14 a stalled node does not judge | `window` |
 //! | 15 a brake on flapping | `brake` |
-//! | 16 confirmed writes survive | `confirmed`, `one_writer`, `writable` |
+//! | 16 confirmed writes survive | `confirmed`, `one_writer`, `writable`, `whole` |
 //!
 //! Beside them: what operators were told is done, is done (`acknowledged`); what they turned off is off (`maintenance`); nothing happens to a removed group
 //! (`removed`); every switch is in the history (`history`); what proxies route by is the same everywhere, and moves no key
@@ -69,17 +69,19 @@ mod started;
 mod synced;
 mod topology;
 mod trusted;
-mod waiting;
 mod well;
+mod whole;
 mod window;
 mod writable;
 
+pub(crate) use confirmed::RECOVERIES;
 pub(crate) use quorum::LOADING_PRIMARY_REPLACED;
 use scene::nodes;
 pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene, leader};
 pub(crate) use well::lawful_wait_ms;
 
 use crate::fact::Fact;
+use crate::faults::Mode;
 
 /// A rule that every step must keep.
 trait Invariant {
@@ -165,17 +167,19 @@ impl Invariants {
         }
     }
 
-    /// The three promises of `confirming-replicas`, and that the group recovers.
-    pub(crate) fn about_confirmed_writes() -> Self {
-        Self {
-            rules: vec![
-                Box::<confirmed::Confirmed>::default(),
-                Box::<one_writer::OneWriter>::default(),
-                Box::<writable::Writable>::default(),
-                Box::<lease::Lease>::default(),
-                Box::<well::Well>::default(),
-            ],
+    /// The promises of `confirming-replicas`, and that the group recovers.
+    pub(crate) fn about_confirmed_writes(mode: Mode) -> Self {
+        let mut rules: Vec<Box<dyn Invariant>> = vec![
+            Box::new(confirmed::Confirmed::new(mode)),
+            Box::<whole::Whole>::default(),
+            Box::<writable::Writable>::default(),
+            Box::<lease::Lease>::default(),
+            Box::<well::Well>::default(),
+        ];
+        if mode != Mode::Beyond {
+            rules.push(Box::<one_writer::OneWriter>::default());
         }
+        Self { rules }
     }
 
     pub(crate) fn names(&self) -> Vec<&'static str> {

@@ -62,6 +62,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     seeds: 1_000,
     goals: || GOALS.to_vec(),
     rare_goals: &[],
+    shares: &[],
     long_sweep: 100_000,
     run,
 };

@@ -80,7 +80,11 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::RestartedConfirmerVouches
             | Mutation::ReplicasNotDisconnected
             | Mutation::LeaseNotAwaited
-            | Mutation::LaggingCandidate,
+            | Mutation::LaggingCandidate
+            | Mutation::StartFenceNotSaved
+            | Mutation::RecoveryNotReported
+            | Mutation::RecoveryDoesNotWait
+            | Mutation::FileBeforeRunningReplica,
         ) => (simulator == Kind::ConfirmedWrites).then_some(5_000),
         (_, Mutation::CandidateNotFenced) => (simulator == Kind::ConfirmedWrites).then_some(20_000),
         (Kind::Shards | Kind::Joined | Kind::Workloads | Kind::ConfirmedWrites, _) => None,

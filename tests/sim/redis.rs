@@ -58,8 +58,6 @@ pub(crate) fn named_primary(host: &str, port: &str) -> Result<Address, &'static 
 /// All instances.
 #[derive(Default)]
 pub(crate) struct Fleet {
-    /// The smallest N of any client's `WAIT N`; 0 if one wrote without the setting.
-    pub(crate) fewest_confirmations: Option<u32>,
     pub(crate) servers: Vec<Server>,
     by_address: BTreeMap<Address, Index>,
     pub(crate) lineages: Lineages,

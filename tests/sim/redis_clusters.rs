@@ -38,6 +38,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     seeds: 20,
     goals: || GOALS.to_vec(),
     rare_goals: &[],
+    shares: &[],
     long_sweep: 300,
     run,
 };

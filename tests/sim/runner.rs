@@ -38,9 +38,18 @@ pub(crate) struct Simulator {
     pub(crate) goals: fn() -> Vec<&'static str>,
     /// Goals that are too rare for the fixed sweep.
     pub(crate) rare_goals: &'static [&'static str],
+    /// Situations that must be frequent, in any sweep that has goals.
+    pub(crate) shares: &'static [Share],
     /// Any sweep of at least this many seeds must reach all goals, including the rare ones.
     pub(crate) long_sweep: u64,
     pub(crate) run: fn(u64, Story) -> Run,
+}
+
+/// At least one in so many of the seeds that reach `whole` must reach `part`.
+pub(crate) struct Share {
+    pub(crate) part: &'static str,
+    pub(crate) whole: &'static str,
+    pub(crate) one_in: u64,
 }
 
 /// The outcome of one seed.

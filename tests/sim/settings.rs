@@ -3,7 +3,10 @@
 use cfgserver_failover::detection::Probing;
 use cfgserver_test_support::chance::Chance;
 
-use crate::faults::{CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, Fault, KINDS, WORKLOAD_KINDS};
+use crate::faults::{
+    CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, Fault, INSIDE_KINDS, KINDS, Mode, RESTART_KINDS, WHOLE_MS,
+    WORKLOAD_KINDS,
+};
 use crate::redis::Workload;
 
 /// A split takes about so long when nothing goes wrong.
@@ -68,6 +71,9 @@ pub(crate) struct Settings {
     pub(crate) workloads: Option<Workloads>,
     /// `confirming-replicas` at the start, and the argument of the clients' `WAIT`. 0 in the other simulators.
     pub(crate) confirming: u32,
+    pub(crate) mode: Mode,
+    /// Instances have `appendfsync always`.
+    pub(crate) syncs_always: bool,
 }
 
 /// How instances are used and deployed.
@@ -197,6 +203,8 @@ impl Settings {
             probing: *chance.pick(&[Probing::All, Probing::All, Probing::All, Probing::Few]),
             workloads: None,
             confirming: 0,
+            mode: Mode::Beyond,
+            syncs_always: false,
         };
         if settings.splits_group() {
             settings.chaos_ms = settings.chaos_ms.max(SPLIT_MS);
@@ -261,24 +269,28 @@ impl Settings {
             probing: Probing::All,
             workloads: Some(workloads),
             confirming: 0,
+            mode: Mode::Beyond,
+            syncs_always: false,
         }
     }
 
     /// One group with `confirming-replicas`, in any weather, with partitions of all shapes and with operators.
-    pub(crate) fn draw_for_confirmed_writes(chance: &mut Chance) -> Self {
+    pub(crate) fn draw_for_confirmed_writes(chance: &mut Chance, mode: Mode) -> Self {
         let (weather, mut settings) = (Self::draw(chance), Self::draw_for_workloads(chance));
         let (replicas, confirming) = *chance.pick(&[(1, 1), (2, 1), (2, 1), (2, 1), (2, 2), (4, 1), (4, 2), (4, 2)]);
         settings.groups.truncate(1);
         settings.groups[0].replicas = replicas;
-        let moves = chance.permille(100);
+        // Faults overlap in short histories, and the budget of restarts is spent several times in long ones.
+        let longest_ms = *chance.pick(&[12_000, 20_000, 30_000, 70_000]);
+        let is_busy = mode != Mode::ForGood;
+        let moves = chance.permille(100) && is_busy;
         let workloads = settings.workloads.map(|workloads| Workloads {
             workload: *chance.pick(&[Workload::Steady, Workload::Growing, Workload::Growing, Workload::Queue]),
             has_names: workloads.has_names && !moves,
-            // `never`: the promises have no exception.
-            accept_loss_after_ms: *chance.pick(&[None, None, Some(5_000), Some(20_000)]),
+            accept_loss_after_ms: *chance.pick(&[None, Some(120_000), Some(120_000), Some(5_000)]),
             ..workloads
         });
-        Self {
+        let mut settings = Self {
             delay_ms: weather.delay_ms,
             spikes_permille: weather.spikes_permille,
             slow_commit_permille: weather.slow_commit_permille,
@@ -288,14 +300,31 @@ impl Settings {
             lag_ms: *chance.pick(if moves { &[1, 50, 1, 500] } else { &[1, 5, 50, 500] }),
             sync_ms: if moves { 1_000 } else { *chance.pick(&[100, 2_000]) },
             write_every_ms: *chance.pick(&[100, 300]),
-            chaos_ms: chance.within(5_000, 40_000),
-            faults: chance.within(1, 7),
+            calm_ms: WHOLE_MS + 1_500,
+            chaos_ms: chance.within(5_000, longest_ms),
+            faults: chance.within(2, 8),
             fault_kinds: CONFIRMED_WRITES_KINDS,
-            operator_every_ms: *chance.pick(&[0, 0, 6_000, 2_000]),
+            operator_every_ms: *chance.pick(&[0, 0, 0, 10_000, 3_000]),
             workloads,
             confirming,
+            mode,
+            syncs_always: chance.permille(200),
             ..settings
+        };
+        match mode {
+            Mode::ForGood => (settings.chaos_ms, settings.faults, settings.operator_every_ms) = (5_000, 0, 0),
+            // An instance that is unreachable for that long counts as lost, and must not return behind a partition.
+            _ if settings.gives_up_soon() => settings.fault_kinds = RESTART_KINDS,
+            Mode::Inside => settings.fault_kinds = INSIDE_KINDS,
+            Mode::Beyond => {}
         }
+        settings
+    }
+
+    /// Whether a fault can outlast `accept-loss-after-milliseconds`.
+    pub(crate) fn gives_up_soon(&self) -> bool {
+        let limit_ms = self.workloads.and_then(|workloads| workloads.accept_loss_after_ms);
+        limit_ms.is_some_and(|ms| ms < 60_000)
     }
 
     /// Whether nothing is slow, late or lost but for the faults.

@@ -85,6 +85,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     seeds: 150,
     goals,
     rare_goals: &[],
+    shares: &[],
     long_sweep: 20_000,
     run: |seed, story| groups::run(Simulation::new(seed, Settings::draw_for_workloads, story)),
 };

@@ -12,7 +12,7 @@ use scene::Stage;
 use crate::clients::Clients;
 use crate::core::{Core, START};
 use crate::event::{Event, ProbeAnswer, ProbeLink};
-use crate::faults::Trap;
+use crate::faults::{Budget, Trap};
 use crate::invariants::Invariants;
 use crate::node::Node;
 use crate::record::{Coverage, Story};
@@ -25,16 +25,17 @@ pub(crate) struct Simulation {
     pub(crate) invariants: Invariants,
     pub(crate) events: u64,
     pub(crate) traps: Vec<Trap>,
+    pub(crate) budget: Budget,
     quiet: end::Quiet,
     pub(crate) finished: bool,
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, draw: fn(&mut Chance) -> Settings, story: Story) -> Self {
+    pub(crate) fn new(seed: u64, draw: impl FnOnce(&mut Chance) -> Settings, story: Story) -> Self {
         let mut chance = Chance::new(seed);
         let settings = draw(&mut chance).with_initial_defaults(seed);
         let invariants = match settings.workloads {
-            Some(_) if settings.confirming > 0 => Invariants::about_confirmed_writes(),
+            Some(_) if settings.confirming > 0 => Invariants::about_confirmed_writes(settings.mode),
             Some(_) => Invariants::about_data(),
             None => Invariants::new(),
         };
@@ -49,6 +50,7 @@ impl Simulation {
                 invariants,
                 events: 0,
                 traps: Vec::new(),
+                budget: Budget::default(),
                 quiet: end::Quiet::default(),
                 finished: false,
                 core,
@@ -72,6 +74,9 @@ impl Simulation {
         if self.core.story.is_kept() {
             let settings = format!("{:?}", self.core.settings);
             self.core.tell("seed", || settings);
+        }
+        if self.core.settings.confirming > 0 {
+            self.core.coverage.mark(self.core.settings.mode.name());
         }
         let applied = self.core.log.entries.len();
         self.core.log.founded = applied;

@@ -12,7 +12,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::{complain, output};
-use cfgserver_model::text::{count, format_loss};
+use cfgserver_model::text::{count, format_loss_with_verdict};
 use cfgserver_model::{HostPort, LossCount, Timestamp, WriteLoss};
 use cfgserver_protocol::{JoinedRow, JoinedStatus};
 use cfgserver_redis::request;
@@ -224,11 +224,12 @@ fn loss(report: &Value) -> String {
         // Nodes before 0.4.0 do not send `at-least`, so treat any count from a keeper as a lower bound.
         at_least: report["at-least"] == true || report["keeper"].is_string(),
     });
-    format_loss(&counted.map_or_else(
+    let loss = counted.map_or_else(
         || WriteLoss::Unknown {
             why: report["unknown"].as_str().unwrap_or("?").into(),
             bytes_max: number("bytes-max"),
         },
         WriteLoss::Counted,
-    ))
+    );
+    format_loss_with_verdict(&loss, serde_json::from_value(report["confirmed"].clone()).ok())
 }

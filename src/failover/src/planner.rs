@@ -7,7 +7,7 @@
 //!
 //! always, first      host_names   resolve host names; move members whose names resolve elsewhere
 //!                    loss_reports report writes that a resync is about to overwrite
-//! in every stage     durability   with confirming-replicas: keep the primary's minimum; fence it before a promotion
+//! in every stage     durability   with confirming-replicas: start fences, the primary's minimum, and its restarts
 //! no failover open   no_failover  outage? -> select -> commit 1; record members; repair; adopt
 //! stage Promote      promote      fence, offsets, order, proof -> commit 2; or abort
 //! stage Undo         undo         a coordinated failover failed: restore the old primary -> abort
@@ -65,14 +65,14 @@ use cfgserver_model::{FailoverStage, Instant};
 pub use data::missing_keys::{missing_keys, missing_keys_by_history};
 pub use diverged_writes::{DivergedWrites, diverged_writes, effective_fork, is_passed_on, surplus_report};
 pub use durability::fencing::LEASE_MS;
-pub use durability::restored::member_that_may_have_gone_on;
+pub use durability::recovery::recovery_advice;
 pub use durability::witnesses::{Unconfirmed, awaited_confirmers};
 pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;
 pub use host_names::{AddressHolder, ResolvedHost};
 pub use input::PlannerInput;
 pub use manual_failover::{FailoverRefusal, plan_manual_failover, replicas_to_forget};
-pub use order::{Action, FailoverPlan, Order};
+pub use order::{Action, ConfigFile, FailoverPlan, Order, ResumedRole};
 use plan_builder::PlanBuilder;
 pub use record_members::in_sync;
 pub use safety::brake::braked_until;

@@ -38,6 +38,7 @@ mod rollout;
 mod rollout_change;
 mod settings;
 mod settings_survey;
+mod start_fence;
 mod visits;
 
 use std::future::Future;

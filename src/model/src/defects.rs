@@ -143,6 +143,14 @@ listed_enum! {
         LaggingCandidate,
         /// A candidate accepts writes before its promotion is committed.
         CandidateNotFenced,
+        /// The order that saves a start fence rewrites no file.
+        StartFenceNotSaved,
+        /// A restarted primary gets its role back without a report that confirmed writes may be lost.
+        RecoveryNotReported,
+        /// The recovery from a restarted primary does not wait for members that are away.
+        RecoveryDoesNotWait,
+        /// The append-only file of a restarted primary is preferred to a replica that kept running.
+        FileBeforeRunningReplica,
     }
 }
 

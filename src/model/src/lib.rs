@@ -60,7 +60,9 @@ pub use event::{Event, EventKind, InstanceRef};
 pub use group::auto_failover::AutoFailover;
 pub use group::config::{GroupConfig, Setting, UnmanagedReason};
 pub use group::desired_primary::DesiredPrimary;
-pub use group::durability::{AckingReplicas, Durability, DurabilityCheck, MinimumProblem, WriteMinimum};
+pub use group::durability::{
+    AckingReplicas, Durability, DurabilityCheck, MinimumProblem, Saving, StartFence, WriteMinimum,
+};
 pub use group::initial_defaults::InitialDefaults;
 pub use group::members::GroupMembers;
 pub use group::membership::{FormerMember, JoiningInstance, Membership};
@@ -74,7 +76,9 @@ pub use group::{
 };
 pub use histogram::Histogram;
 pub use history::lineage::Lineage;
-pub use history::lost_writes::{Fork, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, WriteLoss};
+pub use history::lost_writes::{
+    ConfirmedLoss, Fork, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, WriteLoss,
+};
 pub use history::stream::StreamHistory;
 pub use history::switch::Switch;
 pub use history::timeline::{Relation, ReplicationPosition, Timelines};

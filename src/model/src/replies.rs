@@ -16,8 +16,8 @@ pub use cluster::{
 };
 pub use config::setting_value;
 pub use info::{
-    INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, backlog_start_offset, count_data_requests, info_number,
-    keys_per_database, parse_info,
+    INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, backlog_start_offset, count_config_rewrites, count_data_requests,
+    info_number, keys_per_database, parse_info,
 };
 pub use link_error::{LinkError, OrderError};
 pub use query_error::{QueryError, QueryErrorKind};

@@ -130,6 +130,7 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         aof_write_failed: false,
         needs_replicas: false,
         write_minimum: WriteMinimum::NotRead,
+        saving: None,
         acking_replicas: AckingReplicas::default(),
         module_blocks_atomic_migration: false,
         failing_over: Some(false),

@@ -9,6 +9,6 @@ mod spelling;
 pub use file::{NotUtf8, decode, diagnose_line, has_placeholder, read};
 pub use phrases::{
     count, count_are, count_have, count_with_verb, data_size, day_and_time, format_duration, format_large_size,
-    format_loss, format_size_progress, truncate, until,
+    format_loss, format_loss_with_verdict, format_size_progress, truncate, until,
 };
 pub use spelling::closest;

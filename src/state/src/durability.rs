@@ -64,15 +64,24 @@ pub(super) fn follow_setting(state: &State, before: Option<&Group>, group: &mut 
 pub(super) fn assume_nothing(group: &mut Group) {
     let members = Vec::from_iter(group.members.keys().copied());
     restart(group, members);
+    doubt_members(group);
 }
 
-/// Restarts the record from a backup. Any member may have been given a minimum since.
+/// Notes that any member may have confirmed writes that the primary lacks.
+pub(super) fn doubt_members(group: &mut Group) {
+    if let Some(record) = group.durability.as_mut().map(Arc::make_mut) {
+        record.covered.clear();
+    }
+}
+
+/// Restarts the record from a backup. Any member may have been given a minimum since, or lost its start fence.
 pub(super) fn after_restore(group: &mut Group) {
     assume_nothing(group);
     if group.manages_minimum()
         && let Some(record) = group.durability.as_mut().map(Arc::make_mut)
     {
         record.configured.extend(group.members.keys());
+        record.fences.clear();
     }
 }
 
@@ -87,6 +96,8 @@ pub(super) fn restart(group: &mut Group, also: impl IntoIterator<Item = Address>
         process: group.primary_member().and_then(|member| member.run_id.clone()),
         stream: group.primary_lineage().map(|lineage| lineage.replid.clone()),
         configured: known.configured,
+        fences: known.fences,
+        covered: known.covered,
         ..Durability::default()
     };
     record.confirmers.extend(
@@ -116,6 +127,10 @@ pub(super) fn readdress(group: &mut Group, moved: impl Fn(Address) -> Option<Add
         return;
     };
     record.configured = BTreeSet::from_iter(record.configured.iter().filter_map(|address| moved(*address)));
+    record.covered = BTreeSet::from_iter(record.covered.iter().filter_map(|address| moved(*address)));
+    for (address, fence) in std::mem::take(&mut record.fences) {
+        record.fences.extend(moved(address).map(|address| (address, fence)));
+    }
     for (address, process) in std::mem::take(&mut record.confirmers) {
         let entry = record.confirmers.entry(moved(address).unwrap_or(address));
         // If two entries merge with different run ids, forget the run id: one process cannot vouch for both.

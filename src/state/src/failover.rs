@@ -195,6 +195,9 @@ pub(super) fn complete(
     // Redis's FAILOVER command makes the old primary a replica without an order, so it may already confirm writes.
     let attached = (failover.kind == FailoverKind::Coordinated).then_some(failover.old_primary);
     durability::restart(&mut group, attached);
+    if !failover.keeps_confirmed_writes() {
+        durability::doubt_members(&mut group);
+    }
     if failover.kind == FailoverKind::Coordinated {
         bridges::update_after_switchover(change, &mut group, failover.old_primary);
     }

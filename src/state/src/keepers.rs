@@ -435,6 +435,7 @@ impl KeeperRegistry {
                     kept: Some(kept),
                     switch: Some(lost.switch),
                     run_id: None,
+                    confirmed: None,
                 };
                 Some((group.id, lost))
             })

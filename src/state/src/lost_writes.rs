@@ -16,6 +16,7 @@ pub(super) fn lose(change: &mut ApplyContext<'_>, id: GroupId, lost: &LostWrites
     let mut group = group.as_ref().clone();
     group.lost = Some(Arc::new(LostWrites {
         at: change.now(),
+        confirmed: group.confirmed_loss_of(lost.instance),
         ..lost.clone()
     }));
     if lost.loss.is_possible() {

@@ -150,6 +150,7 @@ pub(crate) async fn identify(name: &HostPort) -> anyhow::Result<StartReport> {
         ips: ips.with_context(|| format!("this instance's name, {}, does not resolve", name.host))?,
         saved_ms: None,
         waited_ms: 0,
+        ended: None,
     })
 }
 

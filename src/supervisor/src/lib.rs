@@ -37,7 +37,7 @@ use cfgserver_io::net;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_io::watch;
-use cfgserver_model::{DurationMs, GroupName, HostPort};
+use cfgserver_model::{DurationMs, GroupName, HostPort, StartReport};
 pub use password::Password;
 pub use redis_config::RedisCommand;
 use tokio::sync::Mutex;
@@ -108,7 +108,7 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         () = signals.stop() => return Ok(0),
         found = startup::find_role(config, &nodes, &health, clock) => found,
     };
-    let upkeep = Upkeep::new(config);
+    let mut upkeep = Upkeep::new(config);
     let mut redis = RedisProcess::start(config, &role, clock).await?;
     let stopping = async {
         signals.forward_until_stop(redis.pid).await;
@@ -144,7 +144,11 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
     };
     let code = redis.finish(status);
     if !was_stopping {
-        handover::report_exit(config, &me, &nodes, clock).await;
+        let report = StartReport {
+            ended: upkeep.run_id.take(),
+            ..me.clone()
+        };
+        handover::report_exit(config, &report, &nodes, clock).await;
     }
     let files = config.redis.clone();
     if !status.success()

@@ -5,7 +5,7 @@ use anyhow::{anyhow, bail};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::secret::Secret;
 use cfgserver_io::tls::{FileStamp, file_stamp};
-use cfgserver_model::{DurationMs, Instant};
+use cfgserver_model::{DurationMs, Instant, RunId};
 use tracing::{info, warn};
 
 use crate::health::Health;
@@ -35,6 +35,8 @@ pub(crate) struct Upkeep<'a> {
     granted: Option<Secret>,
     /// The last warning, which is not repeated.
     warning: Option<String>,
+    /// The process that replied first. A later one at this port would not be the child.
+    pub(crate) run_id: Option<RunId>,
 }
 
 impl<'a> Upkeep<'a> {
@@ -46,11 +48,12 @@ impl<'a> Upkeep<'a> {
             loaded: tls_stamps(config),
             granted: None,
             warning: None,
+            run_id: None,
         }
     }
 
     /// Returns only with a reason to stop Redis.
-    pub(crate) async fn run(mut self, health: &Health, clock: Clock) -> anyhow::Error {
+    pub(crate) async fn run(&mut self, health: &Health, clock: Clock) -> anyhow::Error {
         if let Err(fault) = self.check_password().await {
             return fault;
         }
@@ -59,6 +62,7 @@ impl<'a> Upkeep<'a> {
         loop {
             match self.own.info().await {
                 Ok(info) => {
+                    self.run_id.get_or_insert(info.run_id);
                     replied_at = (!info.loading).then(|| clock.now());
                     if !info.loading {
                         self.pass_on_changes().await;

@@ -50,7 +50,7 @@ pub(crate) struct Design {
     pub(crate) has_short_wait: bool,
     /// The group has [`OWN_TIMINGS`].
     pub(crate) has_own_timings: bool,
-    /// It has [`CONFIRMING_REPLICAS`] 1. Not with a short wait: a replica that is given up is exempt from the promises.
+    /// It has [`CONFIRMING_REPLICAS`] 1. Not with a short wait: a replica that is given up must not return behind a partition.
     pub(crate) protects_writes: bool,
     /// Its instances run under `cfgserver run`, and its client writes through their forwarders.
     pub(crate) is_supervised: bool,

@@ -1,5 +1,7 @@
 //! The group setting `confirming-replicas`, with a real node and real instances.
 
+mod restarts;
+
 use std::fs;
 use std::ops::Range;
 use std::time::Duration;
@@ -42,6 +44,14 @@ fn wait_protected(node: &Node) {
     let protected = json!({"asked": 1, "in-force": 1, "awaited": [], "degraded": ""});
     wait_until("the protection is in force", SOON, || {
         status(node, &[GROUP])["confirmed-writes"] == protected
+    });
+}
+
+#[track_caller]
+fn wait_pods_protected(pods: &Pods) {
+    wait_until("the protection is in force", SOON, || {
+        let reply = pods.node.call(&["CFG", "STATUS", GROUP]);
+        serde_json::from_str::<Json>(reply.text()).is_ok_and(|status| status["confirmed-writes"]["in-force"] == 1)
     });
 }
 
@@ -209,198 +219,6 @@ fn confirmed_writes_survive_although_the_preferred_replica_lags() {
 }
 
 #[test]
-fn a_restarted_primary_gets_no_write_confirmed_while_a_replica_with_more_is_away() {
-    let Some(lab) = Lab::open() else { return };
-    let mut group = Group::start(&lab, GROUP, 2);
-    let [primary, emptied, away] = [0, 1, 2].map(|at| group.members[at].port);
-    let node = protect(&lab, &group);
-    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
-    wait_keys_seen(&node);
-    group.at(away).freeze();
-    [emptied, primary].into_iter().for_each(|port| group.at(port).kill());
-    [primary, emptied]
-        .into_iter()
-        .for_each(|port| group.at(port).restart_empty());
-    wait_until("the other replica is disconnected", FAILOVER, || {
-        group.at(emptied).info("master_port") == "0"
-    });
-    let mut client = group.at(primary).client().unwrap();
-    holds_for("no write is confirmed", BEYOND_LEASE, || {
-        client.call(&["SET", "new", "1"]).is_error() || client.call(&["WAIT", "1", "100"]) == Value::Integer(0)
-    });
-    let degraded = status(&node, &[GROUP])["confirmed-writes"]["degraded"].to_string();
-    assert!(degraded.contains(&address(away)), "{degraded}");
-}
-
-/// Kills a primary that has 10 of its 20 numbers in its snapshot, while one of its two replicas is away. The other is then disconnected.
-fn failover_that_waits(lab: &Lab) -> (Group, Node) {
-    let mut group = Group::start_with(lab, GROUP, 2, &["appendonly no", "repl-diskless-sync-delay 0"]);
-    let [primary, complete, away] = [0, 1, 2].map(|at| group.members[at].port);
-    let node = protect(lab, &group);
-    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
-    wait_keys_seen(&node);
-    assert!(group.at(primary).call(&["SAVE"]).is_ok());
-    group.at(away).kill();
-    write_confirmed(&mut group.at(primary).client().unwrap(), 10..20);
-    group.at(primary).kill();
-    wait_until("the waiting replica is disconnected", FAILOVER, || {
-        group.at(complete).info("master_port") == "0"
-    });
-    (group, node)
-}
-
-#[test]
-fn a_primary_that_returns_with_an_old_snapshot_does_not_erase_the_replica_of_a_waiting_failover() {
-    let Some(lab) = Lab::open() else { return };
-    let (mut group, node) = failover_that_waits(&lab);
-    let [primary, complete, away] = [0, 1, 2].map(|at| group.members[at].port);
-    [primary, away].into_iter().for_each(|port| group.at(port).restart());
-    assert_eq!(wait_successor(&node, primary), complete);
-    assert_eq!(group.at(complete).call(&["SCARD", "numbers"]), Value::Integer(20));
-}
-
-#[test]
-fn a_backup_that_is_restored_in_a_paused_group_reaches_the_replica_of_a_waiting_failover() {
-    let Some(lab) = Lab::open() else { return };
-    let (mut group, node) = failover_that_waits(&lab);
-    let [primary, replica] = [0, 1].map(|at| group.members[at].port);
-    let (code, said) = run(&node, &["group", "pause", GROUP]);
-    assert_eq!(code, 0, "{said}");
-    group.at(primary).restart();
-    wait_until("the replica has the backup", FAILOVER, || {
-        group.at(replica).call(&["SCARD", "numbers"]) == Value::Integer(10)
-    });
-    write_confirmed(&mut group.at(primary).client().unwrap(), 20..21);
-}
-
-#[test]
-fn without_persistence_the_file_of_the_last_full_resync_replaces_an_emptied_primary() {
-    let Some(lab) = Lab::open() else { return };
-    let mut group = Group::start_with(&lab, GROUP, 1, &["appendonly no", "save \"\""]);
-    let [primary, replica] = [0, 1].map(|at| group.members[at].port);
-    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
-    group.at(replica).kill();
-    group.at(replica).restart_empty();
-    group.wait_all_follow(primary);
-    let node = protect(&lab, &group);
-    wait_keys_seen(&node);
-
-    [replica, primary].into_iter().for_each(|port| group.at(port).kill());
-    group.at(primary).restart_empty();
-    holds_for("the empty primary refuses writes", BEYOND_LEASE, || {
-        group.at(primary).call(&["SET", "new", "1"]).is_error()
-    });
-    // Without this delay, the replica would copy the empty primary before any node could see its data.
-    assert!(
-        group
-            .at(primary)
-            .call(&["CONFIG", "SET", "repl-diskless-sync", "yes"])
-            .is_ok()
-    );
-    assert!(
-        group
-            .at(primary)
-            .call(&["CONFIG", "SET", "repl-diskless-sync-delay", "60"])
-            .is_ok()
-    );
-    group.at(replica).restart();
-    assert_eq!(wait_successor(&node, primary), replica);
-    assert_eq!(group.at(replica).call(&["SCARD", "numbers"]), Value::Integer(10));
-}
-
-/// Kills the primary and a replica after a confirmed `SADD key 10`. Both restart once the second replica is disconnected; after a power cut,
-/// the primary's append-only file lacks that write.
-fn restart_two_of_three(lab: &Lab, key: &str, end: End) -> (Group, Node) {
-    let mut group = Group::start_with(lab, GROUP, 2, &["appendonly yes"]);
-    let [primary, restarted, running] = [0, 1, 2].map(|at| group.members[at].port);
-    let node = protect(lab, &group);
-    let mut client = group.at(primary).client().unwrap();
-    write_confirmed(&mut client, 0..10);
-    let file = group
-        .at(primary)
-        .folder()
-        .join("appendonlydir/appendonly.aof.1.incr.aof");
-    let synced = fs::read(&file).unwrap();
-    assert_eq!(client.call(&["SADD", key, "10"]), Value::Integer(1));
-    assert_eq!(client.call(&["WAIT", "2", "15000"]), Value::Integer(2));
-    [restarted, primary].into_iter().for_each(|port| group.at(port).kill());
-    if end != End::Crash {
-        fs::write(&file, synced).unwrap();
-    }
-    if end == End::PowerCutOfAll {
-        group.at(running).kill();
-        group.at(running).restart();
-    }
-    group.at(restarted).restart();
-    wait_until("the replicas are disconnected", FAILOVER, || {
-        [restarted, running]
-            .iter()
-            .all(|port| group.at(*port).info("master_port") == "0")
-    });
-    group.at(primary).restart();
-    (group, node)
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum End {
-    Crash,
-    PowerCut,
-    /// The second replica restarts too, with all its data.
-    PowerCutOfAll,
-}
-
-#[test]
-fn a_primary_whose_append_only_file_lacks_keys_does_not_erase_them_from_a_replica() {
-    let Some(lab) = Lab::open() else { return };
-    let (group, node) = restart_two_of_three(&lab, "last", End::PowerCut);
-    let running = &group.members[2];
-    let to = address(running.port);
-    wait_until("status names the way out", FAILOVER, || {
-        status(&node, &[GROUP])["confirmed-writes"]["degraded"]
-            .to_string()
-            .contains(&format!("--allow-old-data --to {to}"))
-    });
-    holds_for("the replica stays disconnected", BEYOND_LEASE, || {
-        running.info("master_port") == "0"
-    });
-    let (code, said) = run(&node, &["failover", GROUP, "--allow-old-data", "--to", &to, "--yes"]);
-    assert_eq!(code, 0, "{said}");
-    wait_writable(running);
-    assert_eq!(running.call(&["SCARD", "last"]), Value::Integer(1));
-}
-
-#[test]
-fn a_primary_whose_append_only_file_is_whole_needs_no_operator() {
-    let Some(lab) = Lab::open() else { return };
-    let (mut group, node) = restart_two_of_three(&lab, "last", End::Crash);
-    group.wait_all_follow(group.members[0].port);
-    wait_protected(&node);
-    assert_eq!(group.members[2].call(&["SCARD", "last"]), Value::Integer(1));
-}
-
-/// No confirmed write should be lost. But an append-only file shows no position, so with equally many keys it looks whole; and the running
-/// replica may lack what the restarted one has confirmed. `appendfsync always` prevents this.
-#[test]
-fn expected_failure_a_power_cut_of_the_primary_and_a_replica_loses_the_last_change_of_a_key() {
-    let Some(lab) = Lab::open() else { return };
-    let (mut group, _node) = restart_two_of_three(&lab, "numbers", End::PowerCut);
-    group.wait_all_follow(group.members[0].port);
-    let has_last = group.members[2].call(&["SISMEMBER", "numbers", "10"]);
-    assert_eq!(has_last, Value::Integer(0), "this no longer fails");
-}
-
-/// No confirmed write should be lost while a replica's files have it. But only a replica that kept running holds back a primary whose
-/// files show no position: an append-only file, or a snapshot before Redis 7.0.
-#[test]
-fn expected_failure_after_a_power_cut_of_all_instances_the_primary_overwrites_newer_files() {
-    let Some(lab) = Lab::open() else { return };
-    let (mut group, _node) = restart_two_of_three(&lab, "last", End::PowerCutOfAll);
-    group.wait_all_follow(group.members[0].port);
-    let has_last = group.members[2].call(&["EXISTS", "last"]);
-    assert_eq!(has_last, Value::Integer(0), "this no longer fails");
-}
-
-#[test]
 fn a_failover_right_after_a_removal_does_not_wait_for_the_removed_replica() {
     let Some(lab) = Lab::open() else { return };
     let mut group = Group::start(&lab, GROUP, 2);
@@ -427,49 +245,6 @@ fn a_removed_instance_under_run_stays_detached_and_confirms_no_write() {
         client.call(&["SET", "later", "1"]).is_ok()
             && matches!(client.call(&["WAIT", "2", "100"]), Value::Integer(0 | 1))
     });
-}
-
-/// No confirmed write should be lost. But a primary that restarts outside `cfgserver run` gets replicas before any node can look at it,
-/// and stock Redis has no way to start fenced. The frozen node stretches that moment.
-#[test]
-fn expected_failure_a_write_confirmed_just_after_the_primary_restarts_is_discarded() {
-    let Some(lab) = Lab::open() else { return };
-    let mut group = Group::start(&lab, GROUP, 2);
-    let [primary, _, late] = [0, 1, 2].map(|at| group.members[at].port);
-    let mut node = protect(&lab, &group);
-    write_confirmed(&mut group.at(primary).client().unwrap(), 0..10);
-    wait_keys_seen(&node);
-    node.freeze();
-    // This replica fails to resynchronise, and so keeps the former writes.
-    assert!(group.at(late).call(&["CONFIG", "SET", "masterauth", "wrong"]).is_ok());
-    group.at(primary).kill();
-    group.at(primary).restart_empty();
-    write_confirmed(&mut group.at(primary).client().unwrap(), 10..11);
-    node.thaw();
-    assert_eq!(wait_successor(&node, primary), late);
-    let has = ["9", "10"].map(|number| group.at(late).call(&["SISMEMBER", "numbers", number]));
-    assert_eq!(has[0], Value::Integer(1));
-    assert_eq!(has[1], Value::Integer(0), "this no longer fails");
-}
-
-/// A switchover should be as fast as without the setting. But the old primary must first save that it has stepped down: restarted as a
-/// primary, it would still have its replicas and accept writes beside its successor.
-#[test]
-fn expected_failure_a_switchover_waits_for_one_more_config_rewrite() {
-    let Some(lab) = Lab::open() else { return };
-    let options = ["slowlog-log-slower-than 0", "slowlog-max-len 10000"];
-    let mut group = Group::start_with(&lab, GROUP, 1, &options);
-    let node = protect(&lab, &group);
-    switch_over(&node, &mut group);
-    let log = group.members[0].call(&["SLOWLOG", "GET", "10000"]);
-    let commands = Vec::from_iter(log.items().iter().rev().map(|entry| {
-        let words = entry.items()[3].items().iter().map(Value::text);
-        Vec::from_iter(words).join(" ")
-    }));
-    let saves_first = commands
-        .windows(2)
-        .any(|pair| pair == ["SLAVEOF 0.0.0.0 0", "CONFIG REWRITE"]);
-    assert!(saves_first, "this no longer fails: {commands:?}");
 }
 
 /// The next leader may not reach the candidate, and would then keep the old primary.
@@ -639,15 +414,9 @@ fn a_supervised_group_fails_over_and_its_old_primary_returns_as_a_replica() {
         "--set",
         "confirming-replicas=1",
     ];
-    let wait_protected = |pods: &Pods| {
-        wait_until("the protection is in force", SOON, || {
-            let reply = pods.node.call(&["CFG", "STATUS", GROUP]);
-            serde_json::from_str::<Json>(reply.text()).is_ok_and(|status| status["confirmed-writes"]["in-force"] == 1)
-        });
-    };
     (0..2).for_each(|pod| pods.start_with(pod, &options, &[]));
     pods.wait_ready();
-    wait_protected(&pods);
+    wait_pods_protected(&pods);
     assert_eq!(minimum(|words| pods.direct(0).call(words)), MANAGED);
     write_confirmed(&mut pods.direct(0), 0..10);
 
@@ -659,7 +428,7 @@ fn a_supervised_group_fails_over_and_its_old_primary_returns_as_a_replica() {
 
     pods.start_with(0, &options, &[]);
     pods.wait_ready();
-    wait_protected(&pods);
+    wait_pods_protected(&pods);
     assert_eq!(pods.direct(0).call(&["ROLE"]).items()[0].text(), "slave");
     write_confirmed(&mut pods.direct(1), 10..20);
     assert_eq!(pods.direct(0).call(&["SCARD", "numbers"]), Value::Integer(20));

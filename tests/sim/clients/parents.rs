@@ -1,11 +1,11 @@
 //! `cfgserver run`: the parent of an instance asks the leader for its role, and starts it only then.
 
-use cfgserver_model::{StartReport, StartRole, WriteMinimum};
+use cfgserver_model::{StartReport, StartRole};
 use cfgserver_protocol::{Write, WriteError, WriteReply};
 
 use crate::event::Event;
 use crate::fact::Fact;
-use crate::redis::{Index, Minimum, STEPPED_DOWN};
+use crate::redis::{Index, STEPPED_DOWN};
 use crate::world::{Simulation, group_name};
 
 const RETRY_MS: u64 = 200;
@@ -50,8 +50,35 @@ impl Simulation {
             ips: vec![server.address.ip],
             saved_ms: parent.has_files.then(|| now - self.core.fleet.changed_at(parent.who)),
             waited_ms: now - parent.since,
+            ended: None,
         });
         self.core.after(RETRY_MS, Event::ParentAsks(parent));
+        self.send_report(parent, report);
+    }
+
+    /// The parent has seen its instance exit, and says so once. It exits too, so the reply starts nothing.
+    pub(crate) fn report_exit(&mut self, who: Index) {
+        let server = &self.core.fleet.servers[who];
+        let report = Box::new(StartReport {
+            host: server.host.clone().unwrap_or_else(|| server.address.ip.to_string()),
+            port: server.address.port,
+            ips: vec![server.address.ip],
+            saved_ms: server.persists().then_some(0),
+            waited_ms: 0,
+            ended: Some(server.run_id()),
+        });
+        let parent = Parent {
+            who,
+            group: 0,
+            since: 0,
+            has_files: false,
+            load_ms: 0,
+        };
+        self.core.coverage.mark("run: reports an exit");
+        self.send_report(parent, report);
+    }
+
+    fn send_report(&mut self, parent: Parent, report: Box<StartReport>) {
         let leader = self.nodes.iter().find(|node| node.running && node.view.is_leader);
         let Some(leader) = leader.filter(|leader| self.core.goes_to(leader.id, parent.who)) else {
             return;
@@ -87,13 +114,6 @@ impl Simulation {
             .tell(&name, || format!("{mark}, with files: {}", parent.has_files));
         self.core.fleet.servers[who].saved_follows = follows;
         self.core.fleet.start(who, parent.has_files, parent.load_ms, now);
-        if let StartRole::Primary {
-            min_replicas: replicas @ 1..,
-        } = role
-        {
-            let [_, (_, max_lag_s)] = WriteMinimum::settings(replicas);
-            self.core.fleet.servers[who].minimum = Minimum { replicas, max_lag_s };
-        }
         if follows.is_none() {
             self.core.fact(Fact::StartedAsPrimary {
                 server: who,

@@ -5,6 +5,7 @@ use cfgserver_model::PlannedWorkMode;
 
 use crate::event::Event;
 use crate::fact::Fact;
+use crate::faults::Mode;
 use crate::redis::{Index, Position};
 use crate::world::{Simulation, group_name};
 
@@ -19,9 +20,11 @@ pub(crate) struct Waiter {
 }
 
 const WAIT_MS: u64 = 3_000;
+pub(crate) const ADVICE_FOLLOWED: &str = "operator: runs the command that status prints";
 
 impl Simulation {
     pub(crate) fn write_and_wait(&mut self) {
+        self.look_at_budget();
         let (state, now) = (self.core.log.state(), self.core.now);
         let group = state.group_named(group_name(0).as_str()).unwrap();
         let (fleet, targets) = (&self.core.fleet, &mut self.clients.write_targets);
@@ -32,6 +35,7 @@ impl Simulation {
             let bytes = self.core.chance.within(1, 200);
             if self.core.fleet.write(server, bytes, now) {
                 self.core.fact(Fact::WriteAccepted { server });
+                self.note_write_after_loss(server, named);
                 self.wait_for_replicas(Waiter {
                     server,
                     starts: self.core.fleet.servers[server].starts,
@@ -50,6 +54,27 @@ impl Simulation {
         }
     }
 
+    /// A primary that has lost its replicas accepts writes for some seconds more, so only one with a live minimum counts.
+    fn note_write_after_loss(&mut self, server: Index, named: Option<Index>) {
+        let fleet = &self.core.fleet;
+        let has_replicas = fleet.streaming_from(server).count() >= fleet.servers[server].minimum.replicas as usize;
+        if Some(server) == named && has_replicas {
+            self.budget.lost_at = None;
+        }
+    }
+
+    /// Runs the command that `status` prints, if it prints one.
+    pub(crate) fn follow_advice(&mut self, complaint: &str) {
+        let command = format!("cfgserver failover {} --allow-old-data", group_name(0));
+        let Some((_, rest)) = complaint.split_once(&command) else {
+            return;
+        };
+        let target = rest.strip_prefix(" --to ").and_then(|rest| rest.split(' ').next());
+        let target = target.map_or_else(String::new, |target| format!(" TO {target}"));
+        self.core.coverage.mark(ADVICE_FOLLOWED);
+        self.admin_wants(format!("SENTINEL FAILOVER {} ALLOW-OLD-DATA{target}", group_name(0)));
+    }
+
     pub(crate) fn wait_for_replicas(&mut self, waiter: Waiter) {
         let Waiter {
             server,
@@ -57,8 +82,6 @@ impl Simulation {
             replicas,
             ..
         } = waiter;
-        let fewest = self.core.fleet.fewest_confirmations.get_or_insert(replicas);
-        *fewest = replicas.min(*fewest);
         let instance = &self.core.fleet.servers[server];
         let is_connected = instance.alive() && instance.starts == waiter.starts && instance.is_primary();
         if !is_connected || replicas == 0 || self.core.now > waiter.until {
@@ -93,7 +116,7 @@ impl Simulation {
             3 | 4 => format!("SENTINEL FAILOVER {name}"),
             5 => format!("SENTINEL FAILOVER {name} TO {address}"),
             6 => "CFG LEADER TRANSFER".to_owned(),
-            7 => format!("SENTINEL SET {name} failover until +3s"),
+            7 if self.core.settings.mode == Mode::Beyond => format!("SENTINEL SET {name} failover until +3s"),
             8 => format!("SENTINEL SET {name} confirming-replicas {}", self.core.chance.index(3)),
             _ if state.header().planned_work != PlannedWorkMode::On => "CFG CHANGES RESUME".to_owned(),
             _ => match state.drains().next() {

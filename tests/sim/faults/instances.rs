@@ -12,20 +12,23 @@ const CONFIRMS_ALONE_MS: u64 = 400;
 
 impl Simulation {
     pub(crate) fn crash_server(&mut self, who: Index, keeps_data: bool) {
-        if !self.core.fleet.servers[who].running {
+        if !self.core.fleet.servers[who].running || !self.may_restart(who) {
             return;
         }
         let name = self.name(who);
         self.says(format!("{name} crashes"));
         let now = self.core.now;
         self.core.fleet.stop(who, now);
+        if self.core.settings.confirming > 0 && self.core.settings.is_supervised() {
+            self.report_exit(who);
+        }
         let ms = *self.core.chance.pick(&[100, 500, 2_000, 6_000, 15_000]);
         let ms = self.core.chance.within(ms / 2, ms * 2);
         self.core.after(ms, Event::Fault(Fault::ServerUp { who, keeps_data }));
     }
 
     pub(super) fn empty(&mut self, who: Index) {
-        if !self.core.fleet.servers[who].running {
+        if !self.core.fleet.servers[who].running || !self.may_restart(who) {
             return;
         }
         let name = self.name(who);
@@ -50,7 +53,7 @@ impl Simulation {
     /// The primary dies while it still counts the replicas that were cut off.
     pub(super) fn restart_confirmer(&mut self, primary: Index, who: Index) {
         let now = self.core.now;
-        if !self.core.fleet.servers[who].running {
+        if !self.core.fleet.servers[who].running || !self.may_restart(who) {
             return;
         }
         self.says(format!("{} restarts without its last writes", self.name(who)));
@@ -77,7 +80,8 @@ impl Simulation {
         if keeps_data && now.is_multiple_of(4) {
             self.core.fleet.keep_old_snapshot(who, now % 2_000);
         }
-        if now.is_multiple_of(29) && !self.core.fleet.servers[who].is_stranger {
+        let may_move_files = self.core.settings.confirming == 0;
+        if now.is_multiple_of(29) && may_move_files && !self.core.fleet.servers[who].is_stranger {
             self.says(format!("{name} has moved to the paths of another package"));
             self.core.fleet.servers[who].files = Files::of(&format!("package-{now}"));
         }
@@ -95,6 +99,8 @@ impl Simulation {
         }
         let stopped = (0..servers.len())
             .find(|other| *other != who && !servers[*other].running && servers[*other].asks_since.is_none());
+        // The fault model of `confirming-replicas` gives no instance the address of another.
+        let stopped = stopped.filter(|_| self.core.settings.confirming == 0);
         let (address, mark) = match stopped {
             Some(other) => (servers[other].address, "address: of another instance"),
             None => {
@@ -135,7 +141,7 @@ impl Simulation {
 
     /// Its process is another one, and answers LOADING for long.
     pub(super) fn slow_loading(&mut self, who: Index) {
-        if !self.core.fleet.servers[who].running {
+        if !self.core.fleet.servers[who].running || !self.may_restart(who) {
             return;
         }
         let (name, now) = (self.name(who), self.core.now);
@@ -143,6 +149,9 @@ impl Simulation {
         let ms = self.core.chance.within(shortest_ms, longest_ms);
         self.says(format!("{name} is restarted and loads for {ms} ms"));
         self.core.fleet.stop(who, now);
+        if self.core.settings.confirming > 0 && self.core.settings.is_supervised() {
+            return self.start_parent(who, true, ms);
+        }
         self.core.fleet.start(who, true, ms, now);
     }
 
@@ -165,6 +174,9 @@ impl Simulation {
     }
 
     pub(super) fn flap(&mut self, who: Index) {
+        if !self.may_restart(who) {
+            return;
+        }
         let name = self.name(who);
         self.says(format!("{name} flaps"));
         let now = self.core.now;
@@ -177,6 +189,9 @@ impl Simulation {
     }
 
     pub(crate) fn host_down(&mut self, who: Index) {
+        if !self.may_restart(who) {
+            return;
+        }
         let name = self.name(who);
         self.says(format!("the host of {name} is down"));
         self.core.fleet.servers[who].host_up = false;

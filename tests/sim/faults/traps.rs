@@ -125,6 +125,7 @@ impl Simulation {
         };
         self.says(format!("{} waits for {}", trap.deed.1, trap.moment.1));
         match trap.deed.0 {
+            Deed::OldPrimaryBack { .. } if !self.may_restart(primary) => return,
             Deed::OldPrimaryBack { .. } => {
                 let now = self.core.now;
                 let name = self.name(primary);

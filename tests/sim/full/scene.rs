@@ -70,6 +70,7 @@ impl Scene for Moment<'_> {
             id,
             running: process.is_some(),
             member: self.ledger.state().nodes().contains_key(&id),
+            is_lost: false,
             started_at: machine.started_at(),
             paused_ms: machine.paused_ms(self.now),
             just_paused_ms: machine.just_paused_ms(self.now),

@@ -1,122 +1,116 @@
-//! A write that `WAIT` has confirmed survives every failover that no operator has told to accept old data.
-//!
-//! The ledger is the clients'. A write leaves it only when no instance has it any more, or when the primary itself comes back without it
-//! and goes on: that is the race of a restart, which no failover has caused.
+//! Inside the fault model, every write that a client saw confirmed is on each primary that lookups name. Beyond it, `cfgserver lost`
+//! says that confirmed writes may be lost, after any that is.
 
-use cfgserver_failover::planner::Order;
-use cfgserver_model::{AutoFailover, NodeId, RunId};
-use cfgserver_state::Command;
+use cfgserver_model::{ConfirmedLoss, DurabilityCheck};
+use cfgserver_state::{Command, HistoryEvent, State};
 
-use super::exemptions::Exemption;
 use super::one_writer::{Succession, the_group};
 use super::{Invariant, Scene};
 use crate::fact::Fact;
+use crate::faults::Mode;
 use crate::redis::{Index, Position};
 
-/// The longest time limit with which the simulated operators turn automatic failover off.
-const OFF_MS: u64 = 20_000;
+/// The cases of the recovery, by what the promoted instance is.
+pub(crate) const RECOVERIES: [&str; 4] = [
+    "recovery: the former primary, which syncs every write",
+    "recovery: an instance that kept running",
+    "recovery: the former primary, with its append-only file",
+    "recovery: another restarted instance, or a snapshot",
+];
 
-#[derive(Default)]
 pub(super) struct Confirmed {
+    mode: Mode,
     succession: Succession,
     /// The confirmed writes, with when each was confirmed.
     writes: Vec<(Position, u64)>,
-    /// The writes that a restarted primary lacked when it went on, with a write or a replica. Whichever history wins, confirmed writes are lost.
-    contested: Vec<Position>,
-    /// The leader and the primary's process, and whether that had no keys when the leader first read it.
-    first_read: Option<((NodeId, RunId), bool)>,
-    /// Until when automatic failover may have been off. Whatever the primary has then is taken for the operator's choice.
-    off_until: u64,
+    /// A primary, its stream, and how many of the writes it is known to have.
+    verified: Option<(Index, u32, usize)>,
+    /// When `cfgserver lost` last got an entry that says that confirmed writes may be lost.
+    reported_at: u64,
+    /// When the last failover or switchover was completed.
+    switched_at: u64,
 }
 
 impl Confirmed {
-    fn require_all(&self, scene: &dyn Scene, primary: Index) -> Result<(), String> {
+    pub(super) fn new(mode: Mode) -> Self {
+        Self {
+            mode,
+            succession: Succession::default(),
+            writes: Vec::new(),
+            verified: None,
+            reported_at: 0,
+            switched_at: 0,
+        }
+    }
+
+    /// Fails if the named primary serves, and lacks an unreported write that was confirmed by the time `until`.
+    fn check_primary(&mut self, scene: &dyn Scene, until: u64) -> Result<(), String> {
         let fleet = scene.fleet();
-        // An instance that is still joining is no copy that the group could use.
-        let state = scene.state();
-        let is_joining = |who: Index| {
-            let mut memberships = state.memberships();
-            memberships.any(|(_, known)| known.joining.contains_key(&fleet.servers[who].address))
+        let Some(primary) = self
+            .succession
+            .primary()
+            .filter(|who| fleet.servers[*who].serves(scene.now()))
+        else {
+            return Ok(());
         };
-        let exists =
-            |write: Position| (0..fleet.servers.len()).any(|who| fleet.has_write(who, write) && !is_joining(who));
-        let mut lost = self
-            .writes
+        let stream = fleet.servers[primary].lineage;
+        let known = self.verified.filter(|(who, its, _)| (*who, *its) == (primary, stream));
+        let unchecked = &self.writes[known.map_or(0, |(.., count)| count)..];
+        self.verified = Some((primary, stream, self.writes.len()));
+        scene.judges(self.name());
+        let is_reported = |at: u64| self.mode == Mode::Beyond && at <= self.reported_at;
+        let mut lost = unchecked
             .iter()
-            .filter(|(write, _)| !fleet.has_write(primary, *write) && exists(*write));
+            .filter(|(write, at)| *at <= until && !fleet.has_write(primary, *write) && !is_reported(*at));
         let Some((write, at)) = lost.next() else {
             return Ok(());
         };
-        let is_contested = self.contested.iter().any(|write| fleet.has_write(primary, *write));
-        // Without a position in INFO, a master that has loaded an emptied data set looks like one that has lost its data.
-        let seems_lost = |who: Index| {
-            let server = &fleet.servers[who];
-            server.is_primary()
-                && server.starts > 1
-                && !server.was_in_sync
-                && !server.shows_origin()
-                && fleet.keys(who) == 0
-        };
-        let is_hidden = (0..fleet.servers.len()).all(|who| !fleet.has_write(who, *write) || seems_lost(who));
-        if Exemption::Race.applies(scene, is_contested || is_hidden) {
-            return Ok(());
-        }
         let (name, ago) = (&fleet.servers[primary].name, scene.now() - at);
         Err(format!(
             "{name} lacks {write:?}, which was confirmed {ago} ms ago, and {} more",
             lost.count()
         ))
     }
+}
 
-    /// A primary that came back empty has had no replica yet, and a node orders one that has confirmed writes to attach.
-    fn forbid_erasing(&self, scene: &dyn Scene, node: NodeId, replica: Index) -> Result<(), String> {
-        let (fleet, group) = (scene.fleet(), the_group(&scene.state()));
-        let is_emptied = |who: &Index| {
-            let server = &fleet.servers[*who];
-            let is_alone = !server.has_backlog && fleet.copies(*who).next().is_none();
-            self.succession.is_restarted_primary(scene, *who)
-                && is_alone
-                && !server.found_file
-                && server.loaded_keys == 0
+/// Whether an entry of the log has added a report that confirmed writes may be lost, or has changed one into that.
+fn has_new_report(before: &State, after: &State) -> bool {
+    let mut recent = after.history().before(u64::MAX).take(20);
+    recent.any(|(revision, record)| {
+        let HistoryEvent::Switched(switched) = &record.what else {
+            return false;
         };
-        let Some(primary) = self.succession.primary().filter(is_emptied) else {
-            return Ok(());
-        };
-        let (emptied, attached) = (&fleet.servers[primary], &fleet.servers[replica]);
-        let mut writes = self.writes.iter().map(|(write, _)| write).chain(&self.contested);
-        let erased = writes.find(|write| fleet.has_write(replica, **write) && !fleet.has_write(primary, **write));
-        // The keys are gone anyway if a later write has deleted the last one.
-        let is_emptied_later = |who: Index| {
-            fleet.keys(who) == 0 && (who == replica || who != primary && fleet.missed_writes(replica, who).is_some())
-        };
-        let Some(write) = erased.filter(|_| !(0..fleet.servers.len()).any(is_emptied_later)) else {
-            return Ok(());
-        };
-        let read = scene.received(node, group.id, group.primary).info;
-        let is_unseen = !emptied.running || read.is_none_or(|(_, info)| info.run_id != emptied.run_id());
-        // Redis 6 does not show what it loaded. Only a leader that saw it without keys knows, and then it may have loaded an emptied data
-        // set, which is newer than the file of a restarted replica.
-        let uptime_ms = scene.now() - emptied.started_at;
-        let is_ambiguous = emptied.version < "7"
-            && (attached.starts > 1 && !attached.was_in_sync
-                || self.first_read != Some(((node, emptied.run_id()), true)));
-        // Redis reports its uptime in whole seconds.
-        let was_given_up = group
-            .config
-            .accept_loss_after_ms
-            .is_some_and(|ms| uptime_ms + 1_000 >= ms);
-        let was_turned_off = self.off_until > emptied.started_at;
-        if Exemption::OperatorsCase.applies(scene, was_turned_off) {
-            return Ok(());
-        }
-        if Exemption::Race.applies(scene, is_unseen || is_ambiguous) || was_given_up && attached.starts > 1 {
-            return Ok(());
-        }
-        Err(format!(
-            "{} has the confirmed {write:?}, and is attached to the emptied {}",
-            attached.name, emptied.name
-        ))
-    }
+        let report = switched.lost.as_ref();
+        let is_new = |at| at > before.header().now || before.history().get(revision).is_none();
+        report.is_some_and(|lost| {
+            lost.confirmed == Some(ConfirmedLoss::Possible) && lost.loss.is_possible() && is_new(lost.at)
+        })
+    })
+}
+
+fn note_recovery(scene: &dyn Scene, command: &Command) {
+    let Command::OpenFailover {
+        check: DurabilityCheck::Recovery,
+        candidate,
+        ..
+    } = command
+    else {
+        return;
+    };
+    let Some(server) = scene.server_at(*candidate) else {
+        return;
+    };
+    let has_own_file = *candidate == the_group(&scene.state()).primary && server.appends;
+    let [syncs_always, kept_running, own_file, other] = RECOVERIES;
+    scene.judges(if has_own_file && server.syncs_always() {
+        syncs_always
+    } else if has_own_file {
+        own_file
+    } else if server.was_in_sync {
+        kept_running
+    } else {
+        other
+    });
 }
 
 impl Invariant for Confirmed {
@@ -125,102 +119,50 @@ impl Invariant for Confirmed {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let fleet = scene.fleet();
-        if self.succession.observe(scene, fact) {
-            self.writes.clear();
-            self.contested.clear();
-        }
-        let group = the_group(&scene.state());
-        let wanted = group.config.confirming_replicas;
-        if let Fact::Committed { before, after, .. } = fact
-            && before.groups().next().is_some()
-            && the_group(before).config.automatic != the_group(after).config.automatic
-        {
-            self.off_until = match the_group(after).config.automatic {
-                AutoFailover::On => scene.now(),
-                AutoFailover::OffUntil(_) => scene.now() + OFF_MS,
-                AutoFailover::Off => u64::MAX,
-            };
-        }
-        if let Some(leader) = super::leader(scene)
-            && let Some((_, info)) = scene.received(leader, group.id, group.primary).info
-            && let reader = (leader, info.run_id.clone())
-            && self.first_read.as_ref().is_none_or(|(known, _)| *known != reader)
-        {
-            self.first_read = Some((reader, info.keys == 0));
-        }
-        if let Some(primary) = self
-            .succession
-            .primary()
-            .filter(|who| self.succession.is_restarted_primary(scene, *who))
-        {
-            let accepts = matches!(fact, Fact::WriteAccepted { server } if *server == primary);
-            // A replica that reconnects by itself is the race. One that the nodes have sent to this process is not.
-            let restarted_at = fleet.servers[primary].started_at;
-            let is_unbidden = |who: Index| fleet.servers[who].ordered_to_follow_at < Some(restarted_at);
-            if accepts || fleet.copies(primary).any(|(who, ..)| is_unbidden(who)) {
-                let lacked = self
-                    .writes
-                    .extract_if(.., |(write, _)| !fleet.has_write(primary, *write));
-                let known = self.contested.len();
-                self.contested.extend(lacked.map(|(write, _)| write));
-                Exemption::Race.applies(scene, self.contested.len() > known);
-            }
+        let has_new_setting = self.succession.observe(scene, fact);
+        if has_new_setting || !self.succession.is_primary_promised() {
+            (self.writes, self.verified) = (Vec::new(), None);
         }
         match fact {
             Fact::WriteConfirmed {
                 server,
                 write,
                 replicas,
-            } if *replicas == wanted && self.succession.is_promised(*server) => {
-                // Nothing shows which of the writes that the restarted primary lacks were confirmed.
-                let has_more = |who: Index| who != *server && fleet.missed_writes(*server, who).is_some();
-                let is_restarted = self.succession.is_restarted_primary(scene, *server);
-                if Exemption::Race.applies(scene, is_restarted && (0..fleet.servers.len()).any(has_more)) {
-                    return Ok(());
-                }
+            } if *replicas == self.succession.setting() && self.succession.is_promised(*server) => {
                 self.writes.push((*write, scene.now()));
-                match self.succession.successor_of(*server) {
-                    Some(successor) => self.require_all(scene, successor),
-                    None => Ok(()),
+            }
+            Fact::Committed {
+                command, before, after, ..
+            } => {
+                note_recovery(scene, command);
+                if matches!(command.as_ref(), Command::CompletePromotion { .. }) {
+                    self.switched_at = scene.now();
+                }
+                if has_new_report(before, after) {
+                    self.reported_at = scene.now();
                 }
             }
-            Fact::OrderSent {
-                node,
-                address,
-                order: Order::ReplicaOf { primary, .. },
-                repeated: false,
-                ..
-            } if wanted > 0 && *primary == group.primary => match fleet.at(*address) {
-                Some(replica) if fleet.servers[replica].follows != Some(*primary) => {
-                    self.forbid_erasing(scene, *node, replica)
+            Fact::WriteAccepted { .. } => {}
+            _ => return Ok(()),
+        }
+        match self.mode {
+            Mode::Inside | Mode::ForGood => self.check_primary(scene, u64::MAX),
+            // The report precedes the first write to a promoted instance. A node can report only later what it has not caused: that a
+            // primary has started without its fence, or that a former one has had writes confirmed since an operator replaced it.
+            Mode::Beyond => match *fact {
+                Fact::WriteAccepted { server }
+                    if self.succession.primary() == Some(server)
+                        && !scene.fleet().servers[server].started_as_primary =>
+                {
+                    self.check_primary(scene, self.switched_at)
                 }
                 _ => Ok(()),
             },
-            Fact::Committed {
-                command, before, after, ..
-            } if before.groups().next().is_some()
-                && the_group(before).config_epoch != the_group(after).config_epoch =>
-            {
-                let (Command::CompletePromotion { proof, .. } | Command::Adopt { proof, .. }) = command.as_ref() else {
-                    return Ok(());
-                };
-                // A candidate that has ended since its promotion is judged when it is back.
-                let mut servers = fleet.servers.iter();
-                let Some(primary) = servers.position(|server| server.running && server.run_id() == proof.run_id) else {
-                    return Ok(());
-                };
-                if !self.succession.was_last_promised() {
-                    self.writes.clear();
-                    return Ok(());
-                }
-                scene.judges(self.name());
-                self.require_all(scene, primary)?;
-                self.writes.retain(|(write, _)| fleet.has_write(primary, *write));
-                self.contested.clear();
-                Ok(())
-            }
-            _ => Ok(()),
         }
+    }
+
+    fn at_the_end(&mut self, scene: &dyn Scene) -> Result<(), String> {
+        self.verified = None;
+        self.check_primary(scene, u64::MAX)
     }
 }

@@ -1,4 +1,5 @@
-//! A former primary accepts no write once its successor has accepted one. Nor does the candidate of a failover that was given up.
+//! With `confirming-replicas 1`, a former primary accepts no write once its successor has accepted one. Nor does the
+//! candidate of a failover that was given up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use cfgserver_state::{Command, CommandOutcome, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::redis::{Index, Replica, Server};
+use crate::redis::{Index, Server};
 
 /// The only group of these worlds.
 pub(super) fn the_group(state: &State) -> Arc<Group> {
@@ -26,12 +27,11 @@ pub(super) struct Succession {
     wanted: u32,
     /// Whether the setting was on when the last failover began, and has not changed since.
     is_last_promised: bool,
-    /// When each instance last streamed from the primary.
-    streamed_at: BTreeMap<Index, u64>,
+    is_new_and_unpromised: bool,
 }
 
 impl Succession {
-    /// Returns whether the promises about earlier writes have ended, because the setting has changed or their exception has occurred.
+    /// Returns whether the setting has changed, which ends the promises about earlier writes.
     pub(super) fn observe(&mut self, scene: &dyn Scene, fact: &Fact) -> bool {
         let (group, fleet) = (the_group(&scene.state()), scene.fleet());
         let has_changed = std::mem::replace(&mut self.wanted, group.config.confirming_replicas) != self.wanted;
@@ -45,39 +45,16 @@ impl Succession {
         {
             self.is_last_promised = self.wanted > 0;
         }
-        let has_exception = self.observe_returns(scene, &group);
+        self.is_new_and_unpromised = false;
         if let Some(primary) = fleet.member(&group, group.primary).filter(|_| !group.unproven)
             && self.primary != Some(primary)
         {
             let former = self.primary.replace(primary);
+            self.is_new_and_unpromised = !self.is_last_promised;
             self.unpromised.extend(former.filter(|_| !self.is_last_promised));
             self.unpromised.retain(|who| *who != primary);
         }
-        has_changed || has_exception
-    }
-
-    /// The exception of the promises: a replica that was given up returns to a primary that is behind a partition, or has been replaced.
-    fn observe_returns(&mut self, scene: &dyn Scene, group: &Group) -> bool {
-        let (fleet, now) = (scene.fleet(), scene.now());
-        let mut has_exception = false;
-        for (who, server) in fleet.servers.iter().enumerate() {
-            let Replica::Up { from, stalled: None } = server.replica else {
-                self.streamed_at.entry(who).or_insert(now);
-                continue;
-            };
-            let away_ms = now - self.streamed_at.insert(who, now).unwrap_or(now);
-            // An operator gives one up by removing it. One that died while it joined was never taken on.
-            let is_outsider = server.starts > 1 && away_ms > 0 && !group.members.contains_key(&server.address);
-            let was_given_up = is_outsider || group.config.accept_loss_after_ms.is_some_and(|ms| away_ms >= ms);
-            let answers = |node| scene.received(node, group.id, fleet.servers[from].address).is_answering;
-            let is_former = fleet.servers[from].is_primary() && self.successor_of(from).is_some();
-            if was_given_up && (is_former || super::leader(scene).is_none_or(|leader| !answers(leader))) {
-                scene.judges("exception: a replica that was given up returns unseen");
-                has_exception = true;
-                self.unpromised.push(from);
-            }
-        }
-        has_exception
+        has_changed
     }
 
     pub(super) fn primary(&self) -> Option<Index> {
@@ -88,19 +65,18 @@ impl Succession {
         !self.unpromised.contains(&server)
     }
 
-    pub(super) fn was_last_promised(&self) -> bool {
-        self.is_last_promised
+    pub(super) fn setting(&self) -> u32 {
+        self.wanted
+    }
+
+    /// Whether the last fact has not named a primary whose failover began without the present setting.
+    pub(super) fn is_primary_promised(&self) -> bool {
+        !self.is_new_and_unpromised
     }
 
     /// Returns the present primary, if `server` is a former one.
     pub(super) fn successor_of(&self, server: Index) -> Option<Index> {
         self.primary.filter(|who| *who != server)
-    }
-
-    /// Whether this is the primary, but not the process that was promoted.
-    pub(super) fn is_restarted_primary(&self, scene: &dyn Scene, server: Index) -> bool {
-        let instance = &scene.fleet().servers[server];
-        self.successor_of(server).is_none() && instance.starts > 1 && !instance.was_in_sync
     }
 }
 
@@ -123,7 +99,7 @@ impl OneWriter {
             ..
         } = fact
         {
-            let is_promised = self.succession.was_last_promised();
+            let is_promised = self.succession.is_last_promised;
             self.unnamed.extend(is_promised.then(|| (*server, run_id.clone())));
         }
         let primary = self.succession.primary();
@@ -162,6 +138,11 @@ impl Invariant for OneWriter {
         let Fact::WriteAccepted { server } = *fact else {
             return Ok(());
         };
+        // Redis can count a replica twice.
+        if self.succession.setting() != 1 {
+            self.writer = None;
+            return Ok(());
+        }
         // A former primary that is being promoted again is a successor.
         let (group, address) = (the_group(&scene.state()), scene.fleet().servers[server].address);
         let is_candidate = group

@@ -92,6 +92,8 @@ pub(crate) struct NodeScene {
     pub(crate) running: bool,
     /// It belongs to the cluster.
     pub(crate) member: bool,
+    /// It has failed for good.
+    pub(crate) is_lost: bool,
     pub(crate) started_at: u64,
     /// For how long it stood still in the last minute.
     pub(crate) paused_ms: u64,

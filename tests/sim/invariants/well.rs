@@ -9,7 +9,6 @@ use cfgserver_state::{Regions, State};
 
 use super::exemptions::{Exemption, KNOWN_MS, READ_MS};
 use super::identity::{has_data_of_another_group, is_linked_to_outsider, is_reported, shows_other_files};
-use super::waiting::must_wait;
 use super::{Invariant, Scene, brake, nodes};
 use crate::fact::Fact;
 use crate::redis::{Index, Replica, Server};
@@ -57,7 +56,7 @@ impl Invariant for Well {
         if leaders != 1 {
             return Err(format!("{leaders} nodes lead"));
         }
-        for node in nodes(scene).filter(|node| node.member) {
+        for node in nodes(scene).filter(|node| node.member && !node.is_lost) {
             if !node.caught_up || node.state.revision() != state.revision() {
                 return Err(format!("node {} is behind", node.id));
             }
@@ -65,7 +64,11 @@ impl Invariant for Well {
         let is_managed = |group: &&Arc<Group>| {
             group.config.mode != GroupMode::Observe && group.config.automatic != AutoFailover::Off
         };
-        let mut groups = state.groups().filter(is_managed);
+        // `whole` has the stricter rule for groups with `confirming-replicas`.
+        let mut groups = state
+            .groups()
+            .filter(is_managed)
+            .filter(|group| !group.manages_minimum());
         groups.try_for_each(|group| {
             self.group_is_well(scene, group)
                 .map_err(|why| format!("{}: {why}", group.name))
@@ -77,6 +80,9 @@ impl Invariant for Well {
 pub(crate) fn lawful_wait_ms(scene: &dyn Scene, wall: Timestamp) -> u64 {
     let wait_ms = |group: &Group| {
         let off_ms = group.config.automatic.remaining_ms(wall).unwrap_or_default();
+        if group.manages_minimum() {
+            return off_ms;
+        }
         let primary = scene.server_at(group.primary);
         let is_dead = primary.is_some_and(|server| !server.running && server.host.is_none());
         let brake_ms = if is_dead { 0 } else { brake::longest_wait_ms(group) };
@@ -101,9 +107,6 @@ impl Well {
         let primary = fleet.member(group, group.primary).ok_or("its primary is no instance")?;
         let instance = &fleet.servers[primary];
         if instance.running && self.needs_operator(scene, group, (group.primary, primary), primary) {
-            return Ok(());
-        }
-        if must_wait(scene, group, primary) {
             return Ok(());
         }
         if !instance.serves(scene.now()) {

@@ -4,7 +4,6 @@
 use cfgserver_model::{Group, Term};
 
 use super::one_writer::the_group;
-use super::waiting::must_wait;
 use super::{Invariant, Scene, leader, nodes};
 use crate::fact::Fact;
 use crate::redis::Index;
@@ -57,28 +56,13 @@ impl Invariant for Writable {
             let mut members = nodes(scene).filter(|node| node.member);
             members.all(|node| is_reached(node.id) && scene.in_contact(leader, node.id))
         });
-        // A restarted primary may have to be replaced, and the failover waits for the instances that can show it.
-        let is_in_doubt = instance.starts > 1 && !instance.was_in_sync && {
-            let is_away = |who: Index| {
-                let is_seen = |node| scene.received(node, group.id, fleet.servers[who].address).is_answering;
-                let other = &fleet.servers[who];
-                let is_silent =
-                    !other.alive() || other.hung(now) || other.loading(now) || !leader(scene).is_some_and(is_seen);
-                let is_disconnected = other.follows.is_some_and(|source| source.ip.is_unspecified());
-                is_silent && instance.changes == 0 || is_disconnected || fleet.missed_writes(server, who).is_some()
-            };
-            group
-                .replicas()
-                .filter_map(|(address, _)| fleet.member(&group, *address))
-                .any(is_away)
-        };
         let is_gap = now - std::mem::replace(&mut self.refused_at, now) > PAUSE_MS / 2;
         let key = (server, instance.starts, scene.led_term());
         let since = self
             .refusing
             .filter(|(known, _)| *known == key && !is_gap)
             .map_or(now, |(_, since)| since);
-        let is_able = is_calm && is_led && group.failover.is_none() && !group.unproven && !is_in_doubt;
+        let is_able = is_calm && is_led && group.failover.is_none() && !group.unproven;
         self.refusing = is_able.then_some((key, since));
         if is_able {
             scene.judges(self.name());
@@ -92,7 +76,7 @@ impl Invariant for Writable {
     fn well(&self, scene: &dyn Scene) -> Result<(), String> {
         let (group, fleet) = (the_group(&scene.state()), scene.fleet());
         let primary = fleet.member(&group, group.primary);
-        let has_no_primary = |primary: Index| !fleet.servers[primary].is_primary() || must_wait(scene, &group, primary);
+        let has_no_primary = |primary: Index| !fleet.servers[primary].is_primary();
         if primary.is_some_and(has_no_primary) || self.is_forgotten && group.config.confirming_replicas == 0 {
             return Ok(());
         }
@@ -108,11 +92,10 @@ impl Invariant for Writable {
             } else {
                 0
             };
-            let is_saved = server.no_config_file || server.saved_minimum == server.minimum;
             // A former primary that was not taken back keeps its fence.
             let is_in_service =
                 Some(who) == primary || fleet.streaming_from(primary.unwrap_or(who)).any(|one| one == who);
-            if server.running && is_in_service && (server.minimum.replicas != wanted || !is_saved) {
+            if server.running && is_in_service && server.minimum.replicas != wanted {
                 return Err(format!(
                     "{} has {:?}, and should require {wanted}; status: {:?}",
                     server.name,

@@ -74,7 +74,16 @@ impl Fleet {
         let parts: Vec<&str> = words.iter().map(String::as_str).collect();
         match parts.as_slice() {
             ["INFO", "commandstats"] => {
-                RedisReply::bulk(format!("cmdstat_set:calls={},usec=0\r\n", self.servers[who].changes))
+                let server = &self.servers[who];
+                let config = if server.version.starts_with('7') {
+                    "config|rewrite"
+                } else {
+                    "config"
+                };
+                let (writes, rewrites) = (server.changes, server.rewrites);
+                RedisReply::bulk(format!(
+                    "cmdstat_set:calls={writes},usec=0\r\ncmdstat_{config}:calls={rewrites},usec=0\r\n"
+                ))
             }
             ["INFO", ..] => RedisReply::bulk(self.info(who, now)),
             ["PING"] => RedisReply::Simple("PONG".into()),
@@ -98,13 +107,13 @@ impl Fleet {
                 Err(error) => RedisReply::error(error),
             },
             ["CONFIG", "REWRITE"] => {
-                if self.servers[who].no_config_file {
-                    return RedisReply::error("ERR The server is running without a config file");
-                }
                 let server = &mut self.servers[who];
-                server.saved_follows = server.follows;
-                server.saved_minimum = server.minimum;
-                RedisReply::OK
+                server.was_rewritten_by_others = false;
+                if server.rewrite_config() {
+                    RedisReply::OK
+                } else {
+                    RedisReply::error("ERR The server is running without a config file")
+                }
             }
             ["CONFIG", "GET", name] => self.setting(who, name),
             ["CONFIG", "SET", "cfgserver-trial", _] => RedisReply::error("ERR Unknown option or number of arguments"),
@@ -197,6 +206,8 @@ impl Fleet {
             "save" if server.saves => "3600 1",
             "save" => "",
             "appendonly" => appends,
+            "appendfsync" => "everysec",
+            "no-appendfsync-on-rewrite" => "no",
             "dir" => &server.files.dir,
             "maxmemory" | "timeout" => "0",
             "min-slaves-to-write" => &server.minimum.replicas.to_string(),

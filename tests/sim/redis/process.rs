@@ -28,6 +28,7 @@ impl Fleet {
             (server.lineage, server.offset) = server.last_full_sync.unwrap_or((server.lineage, 0));
         }
         server.running = false;
+        server.rewrites = 0;
         server.stopped_at = now;
         server.hung_until = 0;
         server.replica = Replica::Down;
@@ -38,6 +39,31 @@ impl Fleet {
         let ended = std::mem::take(&mut server.conns);
         self.ended
             .extend(ended.into_iter().map(|(id, conn)| (who, id, conn.owner)));
+        if let Some(until) = self.servers[who].saved_until.take() {
+            self.lose_writes_after(who, until);
+        }
+    }
+
+    /// Takes the writes that were acknowledged after a moment out of a stopped instance's files.
+    fn lose_writes_after(&mut self, who: Index, until: u64) {
+        let (lineage, offset) = (self.servers[who].lineage, self.servers[who].offset);
+        let mut last = self.content_at((lineage, offset));
+        if last.at <= until || !self.servers[who].persists() {
+            return;
+        }
+        while last.at > until && last.offset > 1 {
+            last = self.content_at((lineage, last.offset - 1));
+        }
+        self.cut_files(who, last.offset);
+    }
+
+    fn cut_files(&mut self, who: Index, saved: u64) {
+        let server = &mut self.servers[who];
+        server.offset = saved.max(server.offset.min(2));
+        // A file from before a promotion has the id of that time.
+        let streams = self.lineages.ancestry((server.lineage, server.offset + 1));
+        let reaching = streams.take_while(|(_, offset)| *offset > server.offset).last();
+        server.lineage = reaching.map_or(server.lineage, |(stream, _)| stream);
     }
 
     /// What a stopped instance has on its disk is a snapshot from so many bytes before its end.
@@ -45,13 +71,9 @@ impl Fleet {
         let (lineage, offset) = (self.servers[who].lineage, self.servers[who].offset);
         // A snapshot does not end in the middle of a write.
         let saved = self.content_at((lineage, offset.saturating_sub(bytes))).offset;
-        let server = &mut self.servers[who];
+        let server = &self.servers[who];
         if server.saves && !server.appends && !server.running {
-            server.offset = saved.max(offset.min(2));
-            // A snapshot from before a promotion has the id of that time.
-            let streams = self.lineages.ancestry((server.lineage, server.offset + 1));
-            let reaching = streams.take_while(|(_, offset)| *offset > server.offset).last();
-            server.lineage = reaching.map_or(server.lineage, |(stream, _)| stream);
+            self.cut_files(who, saved);
         }
     }
 
@@ -89,6 +111,7 @@ impl Fleet {
         server.starts += 1;
         server.started_at = now;
         server.follows = server.saved_follows;
+        server.started_as_primary = server.follows.is_none();
         server.minimum = server.saved_minimum;
         server.lost_acks.clear();
         (server.link_lost_at, server.disconnected_at) = (None, None);

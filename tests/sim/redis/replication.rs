@@ -393,7 +393,7 @@ impl Fleet {
         let server = &mut self.servers[who];
         server.follows = Some(of);
         server.ordered_to_follow_at = ordered.then_some(now);
-        server.promoted_by_hand = false;
+        (server.promoted_by_hand, server.started_as_primary) = (false, false);
         server.link_lost_at = Some(now);
     }
 

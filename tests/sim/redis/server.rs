@@ -101,6 +101,13 @@ pub(crate) struct Server {
     /// Its `min-replicas-to-write` in memory, and in its configuration file.
     pub(crate) minimum: Minimum,
     pub(crate) saved_minimum: Minimum,
+    /// The calls of `CONFIG REWRITE` to this process, and whether the last one was not from a node.
+    pub(crate) rewrites: u64,
+    pub(crate) was_rewritten_by_others: bool,
+    /// This process has been a master from its start.
+    pub(crate) started_as_primary: bool,
+    /// After a power cut: the moment up to which its files have the writes.
+    pub(crate) saved_until: Option<u64>,
     /// The replicas that have closed their connections where it could not notice, each with its last acknowledgement.
     pub(super) lost_acks: Vec<(Index, u64)>,
 }
@@ -229,6 +236,10 @@ impl Server {
             settings: BTreeMap::new(),
             minimum: Minimum::default(),
             saved_minimum: Minimum::default(),
+            rewrites: 0,
+            was_rewritten_by_others: false,
+            started_as_primary: false,
+            saved_until: None,
             lost_acks: Vec::new(),
         }
     }
@@ -283,6 +294,19 @@ impl Server {
     /// Whether INFO of a restarted master shows where its data comes from.
     pub(crate) fn shows_origin(&self) -> bool {
         self.version.starts_with('7') && !self.appends
+    }
+
+    /// `CONFIG REWRITE`. Returns whether it has a file to write.
+    pub(crate) fn rewrite_config(&mut self) -> bool {
+        self.rewrites += 1;
+        if !self.no_config_file {
+            (self.saved_follows, self.saved_minimum) = (self.follows, self.minimum);
+        }
+        !self.no_config_file
+    }
+
+    pub(crate) fn syncs_always(&self) -> bool {
+        self.appends && self.settings.get("appendfsync").is_some_and(|value| value == "always")
     }
 
     pub(crate) fn persists(&self) -> bool {

@@ -29,6 +29,7 @@ const TOY: Simulator = Simulator {
     seeds: 10,
     goals: || vec!["common", "rare"],
     rare_goals: &["rare"],
+    shares: &[],
     long_sweep: 100,
     run,
 };

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::progress::Progress;
-use super::{Run, Seeds, Simulator};
+use super::{Run, Seeds, Share, Simulator};
 use crate::record::Story;
 
 /// Names a file to which each sweep appends its summary, for the report of `scripts/test`.
@@ -133,10 +133,21 @@ impl<'a> Sweep<'a> {
         if report.seeds_run < self.seeds.count() {
             return Err(format!("only {} of {} seeds ran", report.seeds_run, self.seeds.count()));
         }
-        match self.missed_goals(report).as_slice() {
-            [] => Ok(()),
-            missed => Err(format!("no seed reached {missed:#?}")),
+        let missed = self.missed_goals(report);
+        if !missed.is_empty() {
+            return Err(format!("no seed reached {missed:#?}"));
         }
+        let seeds = |situation| report.reached.get(situation).map_or(0, |(seeds, _)| *seeds);
+        for Share { part, whole, one_in } in self.simulator.shares.iter().filter(|_| !self.goals.is_empty()) {
+            if seeds(part) * one_in < seeds(whole) {
+                return Err(format!(
+                    "only {} of {} seeds reached {part:?}",
+                    seeds(part),
+                    seeds(whole)
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn missed_goals(&self, report: &Report) -> Vec<&'static str> {

@@ -4,8 +4,7 @@ use libtest_mimic::{Failed, Trial};
 
 use super::sweep::Sweep;
 use super::{Simulator, self_test, simulation_thread};
-use crate::record::Story;
-use crate::{SIMULATORS, confirmed_writes, expected_failures};
+use crate::{SIMULATORS, expected_failures};
 
 pub(crate) fn all() -> Vec<Trial> {
     // Simulated time does not care how slowly it passes, but the real processes of other tests do.
@@ -25,12 +24,6 @@ pub(crate) fn all() -> Vec<Trial> {
             known.simulator.name, known.seed, known.variant
         );
         test_in_thread(name, || Ok(known.check()?))
-    }));
-    trials.extend(confirmed_writes::REGRESSION_VARIANTS.iter().map(|&(seed, variant)| {
-        let name = format!("sim::confirmed_writes::regression_{seed}_{variant}");
-        test_in_thread(name, move || {
-            Ok((confirmed_writes::SIMULATOR.run)(seed, Story::default().in_variant(variant)).result?)
-        })
     }));
     trials.extend(self_test::TESTS.iter().map(|test| trial("runner", *test)));
     trials.extend(crate::full::model_tests().map(|test| trial("full::model", test)));

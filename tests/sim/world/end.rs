@@ -4,7 +4,8 @@ use super::Simulation;
 use super::scene::Stage;
 use crate::event::Event;
 use crate::fact::Fact;
-use crate::invariants::lawful_wait_ms;
+use crate::faults::Mode;
+use crate::invariants::{Scene, lawful_wait_ms};
 use crate::pool::PARTED;
 
 /// How long after the faults everything must be well again, but for what `Quiet` counts.
@@ -13,6 +14,10 @@ const QUIET_MS: u64 = 60_000;
 const EXCUSED_MS: u64 = 30_000;
 /// The promised time without writes after a crash and a restart.
 const CRASH_MS: u64 = 3_000;
+/// The promised time without writes after hosts have failed for good, beyond down-after.
+const FOR_GOOD_MS: u64 = 10_000;
+/// How often the operator of a group with `confirming-replicas` reads `status`, beyond the fault model.
+const OPERATOR_MS: u64 = 20_000;
 /// How often that is looked at.
 pub(super) const LOOK_MS: u64 = 200;
 
@@ -29,6 +34,7 @@ impl Simulation {
     pub(super) fn look(&mut self) -> Result<(), String> {
         let waited = self.core.now - self.quiet.since;
         self.check_writes_are_back(waited)?;
+        self.check_writes_after_loss()?;
         // An instance that comes back last is a fault of its own: somebody may have to wait out down-after for it.
         let started_at = self.core.fleet.servers.iter().map(|server| server.started_at).max();
         // A load of minutes is a fault that lasts until it ends.
@@ -63,11 +69,30 @@ impl Simulation {
                 self.check_histories()
             }
             Err(_) if waited < limit => {
+                let has_operator = self.core.settings.confirming > 0 && self.core.settings.mode == Mode::Beyond;
+                if has_operator && waited.is_multiple_of(OPERATOR_MS) {
+                    let group = stage.state().groups().next().cloned();
+                    let complaint = group.and_then(|group| stage.complaint(&group));
+                    self.follow_advice(&complaint.unwrap_or_default());
+                }
                 self.core.after(LOOK_MS, Event::Look);
                 Ok(())
             }
             Err(why) => Err(format!("{} s after the last fault: {why}", waited / 1_000)),
         }
+    }
+
+    fn check_writes_after_loss(&self) -> Result<(), String> {
+        let Some(lost_at) = self.budget.lost_at.filter(|_| self.core.settings.is_calm()) else {
+            return Ok(());
+        };
+        let waited_ms = self.core.now - lost_at;
+        if waited_ms > self.core.settings.groups[0].down_after_ms + FOR_GOOD_MS {
+            return Err(format!(
+                "writes are back in time: none {waited_ms} ms after hosts failed for good"
+            ));
+        }
+        Ok(())
     }
 
     /// After a plain crash, clients must not be kept on a primary that loads.

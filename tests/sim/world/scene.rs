@@ -10,6 +10,7 @@ use cfgserver_state::{Entry, State};
 use super::group_name;
 use crate::clients::Clients;
 use crate::core::Core;
+use crate::faults::Mode;
 use crate::invariants::{Listener, NodeScene, ProxyScene, Received, Scene};
 use crate::node::Node;
 use crate::redis::Fleet;
@@ -72,6 +73,7 @@ impl Scene for Stage<'_> {
             id,
             running: node.running,
             member: self.core.log.is_member(id),
+            is_lost: node.gone && self.core.settings.mode == Mode::ForGood,
             started_at: node.started_at,
             paused_ms: node.paused_ms(self.core.now),
             just_paused_ms: node.just_paused_ms(self.core.now),
@@ -134,7 +136,11 @@ impl Scene for Stage<'_> {
     fn complaint(&self, group: &Group) -> Option<String> {
         let status = self.read_status(|input| GroupStatus::new(input, group))?;
         let degraded = status.confirmed_writes.map(|confirmed| confirmed.degraded);
-        Some(status.condition.reason + &degraded.unwrap_or_default())
+        Some(
+            format!("{} {}", status.condition.reason, degraded.unwrap_or_default())
+                .trim()
+                .to_owned(),
+        )
     }
 
     fn findings(&self) -> Vec<Finding> {

@@ -13,6 +13,7 @@ use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, ReplicatedMember
 
 use super::group_name;
 use crate::core::{Core, START};
+use crate::faults::Mode;
 use crate::log::Members;
 use crate::node::{WALL, peer};
 use crate::redis::{Replica, Server};
@@ -55,8 +56,12 @@ pub(crate) fn make_instances(core: &mut Core) {
                 (server.no_config_command, server.no_pause_command) = (false, false);
                 server.no_config_file = core.settings.is_supervised();
             }
+            if core.settings.syncs_always {
+                server.settings.insert("appendfsync".to_owned(), "always".to_owned());
+            }
             if member > 1 && core.chance.permille(80) {
-                server.priority = *core.chance.pick(&[0, 10, 200]);
+                let lowest = u32::from(core.settings.mode != Mode::Beyond);
+                server.priority = *core.chance.pick(&[lowest, 10, 200]);
             }
             if let Some((address, index)) = primary {
                 server.follows = Some(address);

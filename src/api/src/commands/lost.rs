@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Group, LostWrites, NodeId, Revision, Timestamp, WriteLoss};
+use cfgserver_model::{Address, ConfirmedLoss, Group, LostWrites, NodeId, Revision, Timestamp, WriteLoss};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{HistoryEvent, State};
 use serde::Serialize;
@@ -65,6 +65,9 @@ struct LostReport<'a> {
     /// The keeper that saved the commands. `keeper_file` is the file on its host.
     keeper: Option<String>,
     keeper_file: Option<&'a str>,
+    /// With `confirming-replicas`: whether confirmed writes are among them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confirmed: Option<ConfirmedLoss>,
 }
 
 impl<'a> LostReport<'a> {
@@ -91,6 +94,7 @@ impl<'a> LostReport<'a> {
             file: saved.map(|saved| &*saved.file),
             keeper: lost.kept.as_ref().map(|kept| kept.keeper.to_string()),
             keeper_file: lost.kept.as_ref().map(|kept| &*kept.file),
+            confirmed: lost.confirmed,
         }
     }
 }

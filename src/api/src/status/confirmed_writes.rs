@@ -39,24 +39,7 @@ impl ConfirmedWrites {
             awaited.push(group.primary.to_string());
         }
         let asked = group.config.confirming_replicas;
-        let degraded = match survivor(group, record, seen) {
-            Some(to) => format!(
-                "the primary has restarted, and {to} has the most of its former writes{}; if no failover follows, \
-                 cfgserver failover {} --allow-old-data --to {to} promotes it",
-                if absent.is_empty() {
-                    String::new()
-                } else {
-                    format!(", unless {} returns", awaited.join(" or "))
-                },
-                group.name
-            ),
-            None if has_restarted(group, record, seen) && !absent.is_empty() => format!(
-                "the primary has restarted, and gets no write confirmed while {} may return with more of its former writes \
-                 (accept-loss-after-milliseconds)",
-                awaited.join(" or ")
-            ),
-            None => degraded(record, asked, &awaited, &denying_replicas(group, seen)),
-        };
+        let degraded = degraded(group, record, &awaited, &denying_replicas(group, seen));
         Some(Self {
             asked,
             in_force: record.required,
@@ -64,14 +47,6 @@ impl ConfirmedWrites {
             degraded,
         })
     }
-}
-
-/// Whether the primary answers with a process that is not accepted yet.
-fn has_restarted(group: &Group, record: &Durability, seen: &BTreeMap<Address, Sighting>) -> bool {
-    let primary = seen.get(&group.primary).filter(|seen| seen.verdict == Verdict::Up);
-    let info = primary.and_then(|seen| seen.last_info.as_ref());
-    info.zip(record.process.as_ref())
-        .is_some_and(|(info, process)| info.run_id != *process)
 }
 
 /// Returns the replicas whose promotion would end the protection.
@@ -82,25 +57,8 @@ fn denying_replicas(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<St
     denying.map(|(address, _)| address.to_string()).collect()
 }
 
-/// Returns the replica with the most writes of the primary's former process, while the new one is not accepted.
-fn survivor(group: &Group, record: &Durability, seen: &BTreeMap<Address, Sighting>) -> Option<Address> {
-    let info = |address: &Address| {
-        seen.get(address)
-            .filter(|seen| seen.verdict == Verdict::Up)?
-            .last_info
-            .as_ref()
-    };
-    if !has_restarted(group, record, seen) {
-        return None;
-    }
-    let offsets = group.replicas().filter_map(|(address, _)| {
-        let position = info(address).filter(|info| info.keys > 0)?.position()?;
-        (Some(&position.replid) == record.stream.as_ref()).then_some((position.offset, *address))
-    });
-    offsets.max().map(|(_, address)| address)
-}
-
-fn degraded(record: &Durability, asked: u32, awaited: &[String], denying: &[String]) -> String {
+fn degraded(group: &Group, record: &Durability, awaited: &[String], denying: &[String]) -> String {
+    let asked = group.config.confirming_replicas;
     let cause = match record.minimum {
         _ if record.problem == Some(MinimumProblem::Denied) => "the primary denies CONFIG GET or CONFIG SET".to_owned(),
         minimum if minimum > record.required => "the leader has yet to see the replicas catch up".to_owned(),
@@ -128,23 +86,41 @@ fn degraded(record: &Durability, asked: u32, awaited: &[String], denying: &[Stri
             denying.join(", ")
         )
     });
-    Vec::from_iter(lowered.into_iter().chain(waits).chain(ends)).join("; ")
+    let unfenced = group
+        .members
+        .iter()
+        .filter(|(address, member)| member.quarantine.is_none() && !record.fences.contains_key(address));
+    let unfenced = Vec::from_iter(unfenced.map(|(address, _)| address.to_string()));
+    let unfenced = (!unfenced.is_empty()).then(|| format!("{} would not start fenced yet", unfenced.join(", ")));
+    Vec::from_iter(lowered.into_iter().chain(waits).chain(ends).chain(unfenced)).join("; ")
 }
 
 /// Returns what limits the promises in this group, and need not be corrected.
-pub(super) fn notes(sources: &StatusInput<'_>, group: &Group) -> Vec<String> {
+pub(super) fn notes(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<String> {
     let Some(record) = group.active_durability() else {
         return Vec::new();
     };
-    let unsaved = (record.problem == Some(MinimumProblem::Unsaved)).then_some(
-        "CONFIG REWRITE fails on the primary: unless the instances run under cfgserver run, one that restarts during a partition can defeat \
-         confirming-replicas",
+    let unsaved = record.fences.iter().filter(|(_, fence)| !fence.is_saved);
+    let unsaved = Vec::from_iter(unsaved.map(|(address, _)| address.to_string()));
+    let unsaved = (!unsaved.is_empty()).then(|| {
+        format!(
+            "{} would not start fenced, because CONFIG REWRITE fails, so a restart can lose confirmed writes: make redis.conf writable and \
+             send CONFIG REWRITE. With cfgserver run, or with the argument --replicaof 0.0.0.0 0, nothing is to do",
+            unsaved.join(", ")
+        )
+    });
+    // Redis counts the calls of subcommands since the release that also brought functions.
+    let mut infos = seen.values().filter_map(|seen| seen.last_info.as_ref());
+    let unseen = infos.any(|info| !info.release.has_functions()).then_some(
+        "before Redis 7.0 the nodes do not notice a CONFIG REWRITE of your own, after which that instance would not start fenced: turn \
+         confirming-replicas off and on afterwards",
     );
     let is_remote = |address: &Address| sources.state.are_apart(group.primary, *address);
     let remote = record.confirmers.keys().any(is_remote).then_some(
         "replicas in another region confirm writes too: a failover waits if they are unreachable, or if only they have the last writes",
     );
-    unsaved.into_iter().chain(remote).map(str::to_owned).collect()
+    let fixed = unseen.into_iter().chain(remote).map(str::to_owned);
+    unsaved.into_iter().chain(fixed).collect()
 }
 
 /// Builds the finding for these groups, each with [`ConfirmedWrites::degraded`].

@@ -174,7 +174,7 @@ impl GroupStatus {
                 .collect(),
             notes: unproven_restart(group, seen.get(&group.primary))
                 .into_iter()
-                .chain(confirmed_writes::notes(sources, group))
+                .chain(confirmed_writes::notes(sources, group, &seen))
                 .collect(),
             hides_users: sources.sightings.hides_users(group),
             servers: servers.collect(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
     FailoverBlocker, Ineligible, PlannerInput, PlannerState, Selection, SelectionPurpose, failover_blocker,
-    has_candidate, member_that_may_have_gone_on, select,
+    has_candidate, recovery_advice, select,
 };
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
@@ -178,17 +178,17 @@ fn why_not_replaced(
     {
         return former;
     }
+    let advice = ask_planner(sources, group, seen, |input, now| {
+        recovery_advice(input, &PlannerState::new(now), now)
+    });
+    if let Some(advice) = advice {
+        return advice;
+    }
     if group.unproven && group.outage.is_none() && !is_down(&group.primary) {
         let (primary, name) = (group.primary, &group.name);
         let info = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
         if info.is_some_and(|info| info.loading) {
             return format!("{primary} is loading its data");
-        }
-        if let Some(member) = ask_planner(sources, group, seen, member_that_may_have_gone_on) {
-            return format!(
-                "since the restore, waiting for {member}, which may have confirmed writes of a later primary; if {primary} is the primary: \
-                 SENTINEL RESET {name}"
-            );
         }
         let is_empty = info.is_some_and(|info| info.keys == 0);
         let or = is_empty.then(|| format!(", or accept it without keys: SENTINEL RESET {name}"));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss, shell};
+use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss_with_verdict, shell};
 use cfgserver_model::{DurationMs, GroupName, LostWrites, Revision, Timestamp, WriteLoss};
 use cfgserver_state::HistoryEvent;
 
@@ -39,7 +39,7 @@ fn lost_writes(sources: &StatusInput<'_>) -> Option<Finding> {
     let text = match recent.as_slice() {
         [(group, found, ms)] => format!(
             "{}, detected {} ago: cfgserver lost {}",
-            format_loss(&found.loss),
+            format_loss_with_verdict(&found.loss, found.confirmed),
             format_duration(*ms),
             shell::operand(group)
         ),

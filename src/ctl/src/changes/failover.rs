@@ -190,8 +190,16 @@ fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result
     )))
 }
 
+/// Whether the nodes may choose the recorded primary itself: with `confirming-replicas`, it does not serve after a restart.
+fn may_keep_its_primary(group: &GroupStatus) -> bool {
+    group.confirmed_writes.is_some() && group.condition.health == GroupHealth::NoPrimary
+}
+
 /// Describes the move from the old to the new primary, for messages.
 fn change(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
+    if target.is_none() && may_keep_its_primary(group) {
+        return format!("{} gets the member with the best data as its primary", group.name);
+    }
     let to = target.map_or("the best replica", |row| row.address.as_str());
     format!("{} moves from {} to {to}", group.name, group.condition.primary)
 }
@@ -217,7 +225,8 @@ fn loss(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
 /// If the target is ineligible, describes the reason being overridden and the data that will be
 /// overwritten. Otherwise returns an empty string.
 fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
-    let Some(target) = target.filter(|row| !row.unfit.is_empty()) else {
+    let has_no_primary = group.condition.health == GroupHealth::NoPrimary;
+    let Some(target) = target.filter(|row| !row.unfit.is_empty() || row.is_primary && has_no_primary) else {
         return String::new();
     };
     let keys = |row: &InstanceRow| row.keys.map_or("unknown data".to_owned(), |keys| count(keys, "key"));
@@ -226,7 +235,11 @@ fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     format!(
         "\n{}: {}.\nIts {} will replace the data of {}.",
         target.address,
-        target.unfit,
+        if target.is_primary {
+            "the recorded primary, which does not serve"
+        } else {
+            &target.unfit
+        },
         keys(target),
         others.join(", ")
     )
@@ -246,7 +259,13 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
             let master = Fields::parse(&reply)?;
             let now = master.address().map(|address| address.to_string()).unwrap_or_default();
             let is_master = master.get("role-reported").is_some_and(|role| role == "master");
-            if now != group.condition.primary || is_master && target.is_some_and(|row| row.is_primary) {
+            let is_promoting = master
+                .get("flags")
+                .is_some_and(|flags| flags.contains("failover_in_progress"));
+            let is_aborted = master.get("last-abort").is_some_and(|why| !why.is_empty());
+            let may_be_reinstated = target.map_or(may_keep_its_primary(group), |row| row.is_primary);
+            let is_reinstated = may_be_reinstated && !is_promoting && !is_aborted;
+            if now != group.condition.primary || is_master && is_reinstated {
                 say(&format!(
                     "{now} is the primary of {}, after {}.\n",
                     group.name,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cfgserver_model::{Address, InstanceInfo, Member, Role};
 use cfgserver_state::{Command, SwitchProof};
 
-use crate::planner::durability::witnesses;
+use crate::planner::durability::restored;
 use crate::planner::host_names;
 use crate::planner::plan_builder::PlanBuilder;
 
@@ -107,7 +107,7 @@ pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Comma
     }
     let (info, _) = builder.info(address)?;
     if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &info)
-        || !witnesses::may_adopt(builder, address, &info)
+        || restored::is_unproven(builder) && restored::present_primary(builder) != Some(address)
     {
         return None;
     }

@@ -191,6 +191,7 @@ pub fn surplus_report(
         kept: None,
         switch,
         run_id: Some(own.run_id.clone()),
+        confirmed: None,
     })
 }
 

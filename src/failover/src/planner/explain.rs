@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::text::{count, format_loss, shell};
+use cfgserver_model::text::{count, format_loss, format_loss_with_verdict, shell};
 use cfgserver_model::{
     AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LostWrites, NodeId,
     ReconfStep, Role, Switch, UnmanagedReason, Verdict,
@@ -15,7 +15,9 @@ use crate::planner::candidates::selection::{Selection, SelectionPurpose, select}
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::ended_primary;
 use crate::planner::safety::returning_link::awaits_primary_until;
-use crate::planner::{FailoverBlocker, PlannerInput, PlannerState, failover_blocker, has_the_only_keys};
+use crate::planner::{
+    FailoverBlocker, PlannerInput, PlannerState, failover_blocker, has_the_only_keys, recovery_advice,
+};
 
 /// Each electorate node's vote about the primary; `None` if it has no fresh one.
 pub type VerdictsByNode = BTreeMap<NodeId, Option<VoteVerdict>>;
@@ -173,6 +175,9 @@ fn next_attempt(input: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
     if group.failover.is_some() {
         return "after the failover in progress".to_owned();
     }
+    if let Some(advice) = recovery_advice(input, memory, now) {
+        return advice;
+    }
     let left = |held: &FailoverBlocker| held.remaining_ms(input.times).map(span);
     let awaits = |(candidate, _): &(Address, _)| awaits_primary_until(input, memory, *candidate, now);
     match held(input, selection) {
@@ -312,7 +317,7 @@ fn lost_writes(input: &PlannerInput<'_>, known: &LostWrites) -> String {
     format!(
         "{} {what} {since} ago: {}{saved}",
         known.instance,
-        format_loss(&known.loss)
+        format_loss_with_verdict(&known.loss, known.confirmed)
     )
 }
 

@@ -83,6 +83,7 @@ fn unknown_loss(builder: &PlanBuilder<'_>, (instance, run_id): (Address, &RunId)
         kept: None,
         switch: None,
         run_id: Some(run_id.clone()),
+        confirmed: None,
     }
 }
 

@@ -8,7 +8,7 @@
 use cfgserver_model::DurationMs;
 
 use crate::planner::candidates::selection::Selection;
-use crate::planner::durability::upkeep;
+use crate::planner::durability::{start_fence, upkeep};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::stages::no_failover;
 use crate::planner::{PlannerInput, adopt, keepers, record_members, repair};
@@ -51,6 +51,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     keepers::plan(builder);
     if !builder.input.outage_agreed() {
+        start_fence::save_next(builder);
         repair::plan(builder);
         upkeep::plan(builder);
     }

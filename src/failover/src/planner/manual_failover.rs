@@ -10,7 +10,7 @@ use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::candidates::selection::{SelectionPurpose, check_candidate, select};
 use crate::planner::data::age;
-use crate::planner::durability::witnesses;
+use crate::planner::durability::{recovery, restored, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::accept_as_candidate;
 use crate::planner::{Action, PlannerInput, PlannerState, maintenance};
@@ -46,12 +46,17 @@ pub fn plan_manual_failover(
     if options.coordinated {
         check_primary(input, memory, now)?;
     }
+    let builder = PlanBuilder::new(input, memory, now);
+    if options.allow_old_data && options.to.is_none() {
+        options.to = recovery::default_target(&builder);
+    }
     let primary = memory.latest_info(input, input.group.primary);
     let reinstates = options.to == Some(input.group.primary);
     let is_demoted = primary.is_some_and(|(info, _)| info.role == Role::Replica);
     // Earlier releases accept the recorded primary as the candidate of an automatic failover only.
     let as_automatic = reinstates && !input.fleet.has_level(EVIDENCE_LEVEL);
-    if reinstates && !(options.allow_old_data && is_demoted) || as_automatic && maintenance::is_on(input) {
+    let is_out_of_service = is_demoted || recovery::is_due(&builder) || restored::is_unproven(&builder);
+    if reinstates && !(options.allow_old_data && is_out_of_service) || as_automatic && maintenance::is_on(input) {
         return Err(FailoverRefusal::IsPrimary);
     }
     if options.to.is_some_and(|to| !input.group.members.contains_key(&to)) {
@@ -64,7 +69,7 @@ pub fn plan_manual_failover(
         return Err(FailoverRefusal::Observing);
     }
     let (candidate, run_id) = choose(input, memory, options, now)?;
-    if let Some(command) = accept_as_candidate(&PlanBuilder::new(input, memory, now), candidate) {
+    if let Some(command) = accept_as_candidate(&builder, candidate) {
         return Ok(vec![Action::Propose(command)]);
     }
     let mut actions: Vec<Action> = [candidate, input.group.primary]
@@ -91,7 +96,6 @@ pub fn plan_manual_failover(
         }));
         return Ok(actions);
     }
-    let builder = PlanBuilder::new(input, memory, now);
     actions.push(Action::Propose(Command::OpenFailover {
         group: input.group.id,
         on: input.group.version,

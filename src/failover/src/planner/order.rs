@@ -74,11 +74,7 @@ pub enum Order {
     /// promotion closing connections, and Redis before 7.0 then does a full resync. The next
     /// [`Order::ReplicaOf`] sets the candidate as the source, and only that is written to the
     /// configuration file.
-    StepDown {
-        to: Address,
-        /// Stay a replica after a restart too. Otherwise a replica that is not repointed yet could let it confirm writes again.
-        saves: bool,
-    },
+    StepDown { to: Address },
     /// Hand over the role with Redis's own `FAILOVER` (6.2), which pauses writes and waits for the
     /// candidate.
     Yield {
@@ -90,12 +86,30 @@ pub enum Order {
     },
     /// Become a master that accepts writes again: undoes `Pause`, `StepDown` and `Yield`.
     TakeBack,
-    /// Stop replicating, also after a restart, so that the old primary gets no more acknowledgements. Keeps id and offset.
+    /// Become a replica of nobody, which sends no acknowledgements and accepts no writes. Keeps data, id and offset.
     Disconnect,
-    /// Refuse writes without this many replicas (`min-replicas-to-write`), also after a restart.
+    /// Refuse writes without this many replicas (`min-replicas-to-write`).
     Require { replicas: u32 },
     /// Close the client connections of a former primary, so that clients look up the primary again.
     CloseClients,
+    /// Save the configuration as that of a replica of nobody, and return to the present role, all in one step.
+    SaveFence(ResumedRole),
+}
+
+/// The role that an instance has before and after it saves its start fence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ResumedRole {
+    Primary,
+    Replica { primary: Address, host: Option<HostName> },
+    Disconnected,
+}
+
+/// Whether an order that changes the role or the minimum also rewrites the configuration file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigFile {
+    Rewrite,
+    /// The file has a start fence, which a rewrite would remove.
+    Keep,
 }
 
 impl Order {
@@ -103,7 +117,7 @@ impl Order {
     /// unreplicated writes.
     pub fn is_for_replicas(&self) -> bool {
         let keeps_clients = matches!(self, Self::ReplicaOf { disconnect_clients, .. } if !disconnect_clients);
-        keeps_clients || matches!(self, Self::Hold | Self::Disconnect)
+        keeps_clients || *self == Self::Hold
     }
 
     /// Whether the order closes the client connections of an instance that is not the primary.
@@ -127,7 +141,12 @@ impl Order {
             }
             Self::Hold | Self::Disconnect | Self::StepDown { .. } => info.has_stepped_down(),
             Self::Yield { to, host, .. } => info.failing_over == Some(true) || follows(info, *to, host.as_ref()),
-            Self::Pause { .. } | Self::Unpause | Self::TakeBack | Self::Require { .. } | Self::CloseClients => false,
+            Self::Pause { .. }
+            | Self::Unpause
+            | Self::TakeBack
+            | Self::Require { .. }
+            | Self::CloseClients
+            | Self::SaveFence(_) => false,
         }
     }
 }
@@ -154,7 +173,7 @@ impl fmt::Display for Order {
             Self::Hold => f.write_str("hold"),
             Self::Pause { ms } => write!(f, "pause writes {ms} ms"),
             Self::Unpause => f.write_str("unpause"),
-            Self::StepDown { to, .. } => write!(f, "step down for {to}"),
+            Self::StepDown { to } => write!(f, "step down for {to}"),
             Self::Yield { to, host: None, ms } => write!(f, "fail over to {to} within {ms} ms"),
             Self::Yield {
                 to,
@@ -165,6 +184,7 @@ impl fmt::Display for Order {
             Self::Disconnect => f.write_str("disconnect from the primary"),
             Self::Require { replicas } => write!(f, "set min-replicas-to-write {replicas}"),
             Self::CloseClients => f.write_str("disconnect clients"),
+            Self::SaveFence(_) => f.write_str("save the start fence"),
         }
     }
 }

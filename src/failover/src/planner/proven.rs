@@ -54,7 +54,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         builder.wake_by(until);
         return;
     }
-    if restored::doubted_by(builder).is_some() {
+    if restored::is_unproven(builder) && restored::present_primary(builder) != Some(address) {
         return;
     }
     let (group, on) = builder.target();

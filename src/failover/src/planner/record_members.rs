@@ -16,6 +16,7 @@ use cfgserver_state::{Command, EVIDENCE_LEVEL, FILES_LEVEL};
 
 use crate::planner::candidates::selection::PRIORITY_DEFAULT;
 use crate::planner::data::{ObservedReplica, freshness, marks, waiting};
+use crate::planner::durability::recovery;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{
     Identity, has_foreign_files, is_source_of, of_group_lineage, related, same_replid, synced_foreign_data,
@@ -81,7 +82,9 @@ fn is_new_copy(group: &Group, address: Address, updated: &Member) -> bool {
 pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
     let (member, (info, _)) = builder.group.members.get(&address).zip(builder.info(address))?;
     let is_recorded = member.run_id.as_ref() == Some(&info.run_id) && member.quarantine.is_none();
-    if is_recorded && member.synced && !synced_foreign_data(builder.group, Some(member), &info) {
+    // Nothing else records the ids that the primary has got as a replica, or from a promotion in vain.
+    let is_outdated = address == builder.group.primary && member.lineage != info.lineage;
+    if is_recorded && !is_outdated && member.synced && !synced_foreign_data(builder.group, Some(member), &info) {
         return None;
     }
     let accepted = Member {
@@ -114,7 +117,7 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
         let Some((info, at)) = builder.info(*address) else {
             continue;
         };
-        if *address == builder.group.primary && returned_primary::is_undecided(builder) {
+        if *address == builder.group.primary && is_primary_undecided(builder) {
             continue;
         }
         if host_names::address_in_doubt(builder, *address, member, &info) {
@@ -135,6 +138,11 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
     }
     copies_before_restarted_primary(builder.group, &mut changes);
     changes
+}
+
+/// Whether the primary's new process must stay unrecorded, because another member may yet replace it.
+fn is_primary_undecided(builder: &mut PlanBuilder<'_>) -> bool {
+    recovery::restarted_primary(builder).is_some() || returned_primary::is_undecided(builder)
 }
 
 /// Defers recording a restarted primary until newly synced replicas are recorded. The primary may

@@ -8,7 +8,7 @@
 
 use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, RunId};
 
-use crate::planner::durability::{restored, witnesses};
+use crate::planner::durability::recovery;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::synced_foreign_data;
 use crate::planner::stages::no_failover::DEMOTED_MS;
@@ -59,12 +59,12 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Optio
         builder.wake_by(failed.until);
         return None;
     }
-    if restored::doubted_by(builder).is_some() {
+    if recovery::restarted_primary(builder).is_some() {
         return None;
     }
     let member = builder.group.primary_member()?;
     let foreign = builder.identify(primary, member, &info).is_unrelated();
-    let ours = member.quarantine.is_none() && member.synced && !foreign && !witnesses::outlives(builder, &info);
+    let ours = member.quarantine.is_none() && member.synced && !foreign;
     (ours && has_its_data(builder.group, member, &info)).then(|| (primary, info.run_id.clone()))
 }
 

@@ -1,21 +1,17 @@
 //! Decides in which role `cfgserver run` starts its instance. The parent knows, before Redis listens, that the previous process has ended
 //! and what is on its disk, so a primary with less data is replaced before any replica can resync from it.
 
-use std::fmt::Display;
-
 use cfgserver_model::{
-    Address, DurabilityCheck, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, UnmanagedReason,
-    Verdict,
+    Address, DurationMs, Failover, Instant, Member, Role, StartReport, StartRole, UnmanagedReason, Verdict,
 };
 use cfgserver_protocol::FailoverOptions;
 
 use crate::planner::candidates::home;
 use crate::planner::data::age::{self, Gap};
 use crate::planner::data::{self, DataGrade, ObservedReplica, waiting};
-use crate::planner::durability::witnesses::{self, Unconfirmed};
-use crate::planner::durability::{fencing, restored};
+use crate::planner::durability::{recovery, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::{Ineligible, PlannerInput, PlannerState, SelectionPurpose, proven, select};
+use crate::planner::{Ineligible, PlannerInput, PlannerState, SelectionPurpose, maintenance, proven, select};
 
 /// Maximum age of the INFO by which replicas are ranked.
 const FRESH_MS: DurationMs = 2_000;
@@ -60,30 +56,24 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
         let run_id = info.run_id.clone();
         return StartStep::Reply(StartRole::Replica { primary, run_id });
     }
+    let has_run = group.primary_member().is_some_and(|member| member.run_id.is_some());
+    let starts_fenced = group.manages_minimum() && has_run;
     let step = match (report.saved_ms, group.config.unmanaged_reason(input.times.wall)) {
+        _ if starts_fenced => instead_of_fenced_primary(&builder),
         // Do not fail over: an operator may have restored a backup on purpose.
         (_, Some(UnmanagedReason::Observed)) | (Some(_), Some(UnmanagedReason::FailoverOff(_))) => None,
         (Some(saved_ms), None) => {
-            let saved_at = now.minus(saved_ms);
-            let newer =
-                newer_replica(&builder, report, saved_at).map(|to| fail_over(&builder, to, SelectionPurpose::Forced));
-            newer.or_else(|| instead_of_outdated_primary(&builder, saved_at))
+            let newer = newer_replica(&builder, report, now.minus(saved_ms));
+            newer.map(|to| fail_over(&builder, to, SelectionPurpose::Forced))
         }
         (None, _) => instead_of_empty_primary(&builder, report),
     };
-    step.unwrap_or_else(|| {
-        if is_running {
-            return wait(format!("the previous primary is still running at {}", group.primary));
-        }
-        let min_replicas = match group.active_durability() {
-            // Replicas that were never repointed would attach to it, so no number of them may be enough.
-            Some(_) if restored::writable_successor(&builder).is_some() => fencing::UNREACHABLE_MINIMUM,
-            // A failover since the backup may have fenced this primary, so start it with the full minimum.
-            Some(_) if group.unproven => group.config.confirming_replicas,
-            record => record.map_or(0, |record| record.minimum),
-        };
-        StartStep::Reply(StartRole::Primary { min_replicas })
-    })
+    match step {
+        Some(step) => step,
+        None if is_running => wait(format!("the previous primary is still running at {}", group.primary)),
+        None if starts_fenced => StartStep::Reply(StartRole::Detached),
+        None => StartStep::Reply(StartRole::Primary { min_replicas: 0 }),
+    }
 }
 
 /// `purpose` is the one for which the replica was selected.
@@ -125,6 +115,7 @@ fn role_of_replica(builder: &PlanBuilder<'_>, report: &StartReport) -> StartRole
     if has_files
         && report.waited_ms < PRIMARY_FIRST_MS
         && !group.members.keys().any(|address| answers(builder, *address))
+        && !recovery::is_due(builder)
     {
         return StartRole::wait("the whole group is down: waiting for its primary to start first");
     }
@@ -202,93 +193,15 @@ fn judge_replica(builder: &PlanBuilder<'_>, address: Address, test: impl FnOnce(
     })
 }
 
-/// With `confirming-replicas`, returns what to do while a replica has writes from after the primary last saved, but is not proven to have
-/// all confirmed ones.
-fn instead_of_outdated_primary(builder: &PlanBuilder<'_>, saved_at: Instant) -> Option<StartStep> {
-    builder.group.active_durability()?;
-    let is_newer = |address: &Address| {
-        judge_replica(builder, *address, |replica| {
-            let until = age::current_until(builder, replica).filter(|_| !age::is_from_files(builder, replica));
-            // The disconnect order resets the replica's own link downtime, so also use what this leader observed.
-            let until = until.map(|until| fencing::unlinked_since(builder, *address).map_or(until, |at| at.min(until)));
-            replica.info.role == Role::Replica && until.is_some_and(|until| until > saved_at.plus(age::ROUNDING_MS))
-        })
-    };
-    let is_loading = |address: &Address| {
-        builder.is_connected(*address) && builder.info(*address).is_some_and(|(info, _)| info.loading)
-    };
-    if let Some(address) = replicas(builder).map(|(address, _)| *address).find(is_loading) {
-        return Some(wait(format!(
-            "{address} is loading its data, which may be newer than this primary's"
-        )));
+/// With `confirming-replicas`, a restarted primary does not serve. A replica that is proven to have every confirmed write replaces it at
+/// once; otherwise it starts as a replica of nobody, and shows its data to the recovery.
+fn instead_of_fenced_primary(builder: &PlanBuilder<'_>) -> Option<StartStep> {
+    if maintenance::is_on(builder.input) {
+        return None;
     }
-    let purpose = SelectionPurpose::Emptied;
-    let selection = select(builder.input, builder.state, purpose, builder.now);
-    if let Some(to) = selection
-        .eligible
-        .iter()
-        .copied()
-        .find(|to| is_newer(to) && home::check(builder, *to).is_ok())
-    {
-        // A link that was cut silently stays up for a minute, and the primary's files may have what a restarted replica had confirmed.
-        // After a restore, the record does not show who has confirmed what.
-        let is_doubtful = |why: &Unconfirmed| {
-            matches!(why, Unconfirmed::Restarted(_))
-                || builder.group.unproven
-                || ends_before_last_promotion(builder, to)
-        };
-        return Some(match witnesses::check(builder, DurabilityCheck::All, to) {
-            Err(why) if is_doubtful(&why) && !has_writes_after(builder, to, saved_at) => {
-                wait_for_promotion(builder, to, "may have newer data than this primary", why)
-            }
-            _ => fail_over(builder, to, purpose),
-        });
-    }
-    let mut ineligible = selection.ineligible.iter();
-    let (address, why) = ineligible.find(|(address, why)| {
-        let is_held = matches!(
-            why,
-            Ineligible::Unconfirmed(Unconfirmed::Absent(_)) | Ineligible::PriorityZero
-        );
-        is_held && is_newer(address)
-    })?;
-    Some(wait_for_promotion(
-        builder,
-        *address,
-        "has newer data than this primary",
-        why,
-    ))
-}
-
-/// Whether a replica lacks writes that the primary had when it was promoted. Repointing has reset its link's downtime, so it looks recent.
-fn ends_before_last_promotion(builder: &PlanBuilder<'_>, replica: Address) -> bool {
-    let has = builder.info(replica).and_then(|(info, _)| info.position());
-    let fork = builder
-        .group
-        .last_promotion()
-        .and_then(|last| Some(last.fork.as_ref()?.position()));
-    has.zip(fork)
-        .is_some_and(|(has, fork)| has.replid == fork.replid && has.offset < fork.offset)
-}
-
-fn wait_for_promotion(builder: &PlanBuilder<'_>, replica: Address, data: &str, why: impl Display) -> StartStep {
-    wait(format!(
-        "{replica} {data}, and cannot be promoted yet: {why}; `cfgserver failover {} --allow-old-data --to {replica}` promotes it",
-        builder.group.name
-    ))
-}
-
-/// Whether a replica has reached an offset that the primary first showed after `moment`.
-fn has_writes_after(builder: &PlanBuilder<'_>, replica: Address, moment: Instant) -> bool {
-    let position = builder.info(replica).and_then(|(info, _)| info.position());
-    let primary = builder.sighting(builder.group.primary);
-    position.zip(primary).is_some_and(|(has, primary)| {
-        let history = &primary.offset_history;
-        let before = history.offset_at(&has.replid, moment.plus(age::ROUNDING_MS));
-        let later_at = history.first_exceeded_at(&has.replid, before.unwrap_or_default());
-        let later = later_at.and_then(|at| history.offset_at(&has.replid, at));
-        later.is_some_and(|offset| has.offset >= offset)
-    })
+    let purpose = SelectionPurpose::Outage;
+    let (to, _) = select(builder.input, builder.state, purpose, builder.now).chosen?;
+    Some(fail_over(builder, to, purpose))
 }
 
 /// Returns what to do while any replica has keys, or may return with them.
@@ -355,6 +268,7 @@ mod tests {
                 ips: vec![ADDRESSES[0].ip],
                 saved_ms: Some(0),
                 waited_ms: 0,
+                ended: None,
             };
             plan_start(&input, &PlannerState::new(now), &report, now)
         };

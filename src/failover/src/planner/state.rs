@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use cfgserver_model::{
     Address, DurationMs, Epoch, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Group, GroupConfig, Host,
-    InstanceInfo, Instant, Revision, Role, RunId, Verdict, VoteKey,
+    InstanceInfo, Instant, Revision, Role, RunId, StartFence, Verdict, VoteKey,
 };
 use cfgserver_state::Command;
 
@@ -91,6 +91,8 @@ pub struct PlannerState {
     pub(super) forgotten_until: Option<Instant>,
     /// Set while the group has `confirming-replicas`.
     pub(super) durability: Option<Box<DurabilityWatch>>,
+    /// Orders from before this time were planned under `confirming-replicas`, and so have rewritten no file.
+    pub(super) durability_ended_at: Instant,
 }
 
 /// The stage of the open failover, and when this leader first saw it.
@@ -151,6 +153,7 @@ impl OrderLinkState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SentOrder {
     pub(super) order: Order,
+    pub(super) run_id: RunId,
     pub(super) at: Instant,
     /// The failover of the order; `None` for a repair or the end of a pause.
     pub(super) epoch: Option<Epoch>,
@@ -265,6 +268,9 @@ impl PlannerState {
         self.bridge_refused_at.retain(|address, _| known(address));
         let recent = |lookup: &HostLookup| lookup.in_flight || now.since(lookup.asked_at) < Self::LOOKUP_MS;
         self.lookups.retain(|_, lookup| recent(lookup));
+        if self.durability.is_some() && !input.group.manages_minimum() {
+            self.durability_ended_at = now.plus(1);
+        }
         self.durability = DurabilityWatch::observe(&PlanBuilder::new(input, self, now));
     }
 
@@ -273,6 +279,8 @@ impl PlannerState {
     fn observe_primary_data(&mut self, input: &PlannerInput<'_>, now: Instant) {
         let newest = self.latest_info(input, input.group.primary).map(|(info, _)| info);
         let known = self.suspect_primary.take();
+        // With `confirming-replicas`, `recovery` decides about a restarted primary.
+        let newest = newest.filter(|_| !input.group.manages_minimum());
         self.suspect_primary = newest.and_then(|info| SuspectPrimary::observe(known, input, &info, now));
     }
 
@@ -430,15 +438,27 @@ impl PlannerState {
             | Order::TakeBack
             | Order::Disconnect
             | Order::Require { .. }
-            | Order::CloseClients => {}
+            | Order::CloseClients
+            | Order::SaveFence(_) => {}
         }
         let order = SentOrder {
             order: order.clone(),
+            run_id: run_id.clone(),
             at: now,
             epoch: self.attempt.map(|attempt| attempt.epoch),
             answer: None,
         };
         self.orders.insert(address, order);
+    }
+
+    /// Records that `cfgserver run` has seen this process exit.
+    pub fn on_exit_reported(&mut self, process: &RunId, group: &Group) {
+        let is_primary = group
+            .active_durability()
+            .is_some_and(|record| record.process.as_ref() == Some(process));
+        if let Some(watch) = self.durability.as_mut().filter(|_| is_primary) {
+            watch.exited = Some(process.clone());
+        }
     }
 
     /// Records that a proposal failed, or that its result is unknown.
@@ -496,6 +516,17 @@ impl PlannerState {
             && order.order.sends_clients_away()
         {
             stranded.on_disconnected(address, order.at);
+        }
+        if let (Order::SaveFence(_), Some(watch)) = (&order.order, &mut self.durability)
+            && (is_final || result == Err(OrderFailure::Unsaved))
+        {
+            let info = result.as_ref().ok().and_then(Option::as_ref);
+            let fence = StartFence {
+                process: order.run_id.clone(),
+                is_saved: result.is_ok(),
+                rewrites: info.and_then(|info| info.saving).map(|saving| saving.rewrites),
+            };
+            watch.saved_fences.insert(address, fence);
         }
         // An order that could not be saved has still taken effect.
         if !matches!(result, Ok(_) | Err(OrderFailure::Unsaved)) {
@@ -604,6 +635,14 @@ impl PlannerState {
     pub fn leadership_offered(&mut self, now: Instant) {
         self.links.clear();
         self.offered_at = Some(now);
+    }
+
+    /// Returns the last INFO on an instance's order connection.
+    pub(super) fn link_info(&self, address: Address) -> Option<&InstanceInfo> {
+        match self.links.get(&address)? {
+            OrderLinkState::Open { info, .. } => Some(info),
+            _ => None,
+        }
     }
 
     /// Returns when the order connection was refused, if that was the last result.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use cfgserver_failover::planner::ConfigFile;
 use cfgserver_maintenance::planned_work::{FleetObservations, StaleReads, is_former_primary};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::text::count;
@@ -122,7 +123,9 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectIn
     let address = login.address;
     let set = [(StaleReads::SETTING.to_owned(), "yes".to_owned())];
     let done = match open_beside(context, (login, term), Fence::ORDER_TIMEOUT).await {
-        Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set).await.map(|_| ()),
+        Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set, ConfigFile::Rewrite)
+            .await
+            .map(|_| ()),
         Err(error) => Err(error),
     };
     if let Err(error) = done {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::planner::Order;
+use cfgserver_failover::planner::{ConfigFile, Order};
 use cfgserver_maintenance::fleet::ObservedSentinels;
 use cfgserver_model::replies::{LinkError, OrderError};
 use cfgserver_model::resp::Reply;
@@ -159,7 +159,7 @@ pub trait OrderConnection: InstanceConnection {
     /// Returns the INFO after the order, if it could be read.
     fn execute<'a>(
         &'a mut self,
-        order: &'a Order,
+        order: (&'a Order, ConfigFile),
         expected: &'a RunId,
         may_write: MayWrite<'a>,
         limit: Duration,

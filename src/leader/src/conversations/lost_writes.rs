@@ -156,6 +156,7 @@ impl PendingResync<'_> {
             kept: None,
             switch: own.switch,
             run_id: has_run_ids.then(|| info.run_id.clone()),
+            confirmed: None,
         };
         (writes, Some(lost))
     }

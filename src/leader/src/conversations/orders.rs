@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::planner::{Order, OrderCheckInput, OrderFailure, OrderLinkError, is_order_still_valid};
-use cfgserver_model::replies::{LinkError, OrderError, setting_value};
+use cfgserver_failover::planner::{
+    ConfigFile, Order, OrderCheckInput, OrderFailure, OrderLinkError, is_order_still_valid,
+};
+use cfgserver_model::replies::{LinkError, OrderError, count_config_rewrites, setting_value};
 use cfgserver_model::resp::request;
 use cfgserver_model::{
-    Address, Failover, Group, InstanceConnectInfo, InstanceInfo, Role, RunId, Sighting, Term, WriteMinimum,
+    Address, Failover, Group, InstanceConnectInfo, InstanceInfo, Role, RunId, Saving, Sighting, Term, WriteMinimum,
 };
 use cfgserver_state::State;
 use tracing::{debug, info, warn};
@@ -101,31 +103,39 @@ pub async fn run_job(
     JobDone::new(id, Some(connection), news)
 }
 
-/// Reads INFO, and of a primary with `confirming-replicas` also the settings that make it refuse writes.
+/// Reads INFO, and in a group with `confirming-replicas` also how the instance refuses writes and saves.
 async fn read(
     context: &dyn LeaderContext,
     id: ConnectionId,
     connection: &mut dyn OrderConnection,
 ) -> Result<InstanceInfo, OrderError> {
-    let is_polled = |group: &Arc<Group>| {
-        group.manages_minimum()
-            && group.primary == id.address
-            && !group.failover.as_ref().is_some_and(Failover::is_undecided)
-    };
+    let is_polled =
+        |group: &Arc<Group>| group.manages_minimum() && !group.failover.as_ref().is_some_and(Failover::is_undecided);
     if !context.state().group(id.group).is_some_and(is_polled) {
         return connection.refresh(READ_TIMEOUT).await;
     }
-    let asked = WriteMinimum::NAMES.map(|name| request(["CONFIG", "GET", name]));
+    let [replicas, max_lag] = WriteMinimum::NAMES.map(|name| request(["CONFIG", "GET", name]));
+    let asked = [
+        replicas,
+        max_lag,
+        request(["CONFIG", "GET", "appendfsync"]),
+        request(["CONFIG", "GET", "no-appendfsync-on-rewrite"]),
+        request(["INFO", "commandstats"]),
+    ];
     let replies = connection.send(&asked, &|_| true, READ_TIMEOUT).await?;
-    let value = |place: usize| setting_value(replies.get(place)?)?.parse().ok();
-    let write_minimum = value(0)
-        .zip(value(1))
-        .map_or(WriteMinimum::Unreadable, |(replicas, max_lag_s)| WriteMinimum::Is {
-            replicas,
-            max_lag_s,
-        });
+    let value = |place: usize| setting_value(replies.get(place)?);
+    let write_minimum = match [0, 1].map(|place| value(place)?.parse().ok()) {
+        [Some(replicas), Some(max_lag_s)] => WriteMinimum::Is { replicas, max_lag_s },
+        _ => WriteMinimum::Unreadable,
+    };
+    let stats = replies.get(4).and_then(|reply| reply.as_text());
+    let saving = Saving {
+        rewrites: stats.map_or(0, count_config_rewrites),
+        syncs_always: value(2).is_some_and(|value| value == "always") && value(3).is_some_and(|value| value == "no"),
+    };
     Ok(InstanceInfo {
         write_minimum,
+        saving: Some(saving),
         ..connection.refresh(READ_TIMEOUT).await?
     })
 }
@@ -165,7 +175,12 @@ async fn give(
         timeout: Fence::ORDER_TIMEOUT,
     };
     let sent = send_order(fence, term, (group, id.address), connection, &order).await;
-    sent.map_err(|error| order_fault(&error))
+    let info = sent.map_err(|error| order_fault(&error))?;
+    if matches!(order, Order::SaveFence(_)) {
+        // Count the rewrites at once, so that the next one is not taken for this one.
+        return Ok(read(context, id, connection).await.ok());
+    }
+    Ok(info)
 }
 
 /// Sends an order to an instance of `group`, or to one that is joining or has left it. Returns the INFO after the order.
@@ -211,8 +226,17 @@ pub(super) async fn send_order(
         }
         may_write
     };
+    let file = if group.manages_minimum() && group.members.contains_key(&address) {
+        ConfigFile::Keep
+    } else {
+        ConfigFile::Rewrite
+    };
     let result = match reported {
-        Ok(()) => connection.execute(order, run_id, &may_leave, fence.timeout).await,
+        Ok(()) => {
+            connection
+                .execute((order, file), run_id, &may_leave, fence.timeout)
+                .await
+        }
         Err(error) => Err(error),
     };
     if writes == WritePause::Paused {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cfgserver_failover::planner::ConfigFile;
 use cfgserver_maintenance::rollout::{
     DesiredSettings, ObservedSettings, RolloutEngine, RolloutTarget, SettingsUpdateResult, desired_settings, may_change,
 };
@@ -21,6 +22,7 @@ use tracing::{info, warn};
 
 use crate::conversations::order_authority::{may_send_orders_to, open_beside};
 use crate::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
+use crate::conversations::start_fence;
 use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
 
 /// Timeout for a settings change. `CONFIG REWRITE` may wait for a slow disk.
@@ -84,6 +86,10 @@ async fn change_group(
     for (update, mut result) in done {
         if is_cut_short && matches!(result, SettingsUpdateResult::Set(_)) && update.undo().await {
             result = SettingsUpdateResult::NotSent;
+        }
+        // Last of all: saving a fence interrupts replication, which the checks above would take for an effect of the settings.
+        if matches!(result, SettingsUpdateResult::Set(Ok(()))) {
+            result = SettingsUpdateResult::Set(update.save_with_fence().await);
         }
         results.push((update.address, result));
     }
@@ -235,7 +241,19 @@ impl InstanceSettingsUpdate<'_> {
             is_desired: &is_wanted,
             timeout: CHANGE_TIMEOUT,
         };
-        change_settings(&fence, connection, settings).await
+        let file = match self.group {
+            RolloutTarget::Group(group) => start_fence::file_of(context, group.id, self.address),
+            RolloutTarget::Shard(..) => ConfigFile::Rewrite,
+        };
+        change_settings(&fence, connection, settings, file).await
+    }
+
+    /// Has the settings saved together with the instance's start fence, if it has one.
+    async fn save_with_fence(&self) -> Result<(), String> {
+        match self.group {
+            RolloutTarget::Group(group) => start_fence::save_again(self.context, group.id, self.address).await,
+            RolloutTarget::Shard(..) => Ok(()),
+        }
     }
 
     /// Returns the ways in which the instance currently restricts its clients, as observed on a new

@@ -1,5 +1,6 @@
 //! Reads and changes settings of an instance.
 
+use cfgserver_failover::planner::ConfigFile;
 use cfgserver_maintenance::rollout::{DesiredSettings, ObservedSettings, queried_settings};
 use cfgserver_model::replies::{OrderError, is_oom_error, with_rename_hint};
 use cfgserver_model::resp::{Reply, request};
@@ -46,12 +47,12 @@ pub(super) async fn change_settings(
     fence: &Fence<'_>,
     connection: &mut dyn InstanceConnection,
     settings: &[(String, String)],
+    file: ConfigFile,
 ) -> Result<Result<(), String>, OrderError> {
     let (mut unsaved, mut way) = (None, SettingsSendMode::Transaction);
     loop {
-        let replies = fence
-            .send(connection, &requests(settings, unsaved.is_none(), way))
-            .await?;
+        let saves = file == ConfigFile::Rewrite && unsaved.is_none();
+        let replies = fence.send(connection, &requests(settings, saves, way)).await?;
         match outcome(&replies, settings.len(), way) {
             ConfigSetOutcome::Set(saved) => return Ok(unsaved.map_or(saved, Err)),
             ConfigSetOutcome::Refused(text) => return Err(OrderError::Refused(text)),

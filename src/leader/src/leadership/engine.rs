@@ -233,6 +233,11 @@ impl<R> LeaderEngine<R> {
         }
         let held_back_before = memory.blocked_since();
         memory.observe(input, now);
+        for request in self.requests.get(&id).into_iter().flatten() {
+            if let Some(process) = request.start.as_ref().and_then(|report| report.ended.as_ref()) {
+                memory.on_exit_reported(process, group);
+            }
+        }
         let (plan, request) = self.decide(input, &memory, now);
         note(&PlanContext {
             planner_state: &memory,

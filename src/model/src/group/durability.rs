@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, Group, InstanceInfo, RunId};
+use crate::{Address, ConfirmedLoss, Failover, FailoverKind, Group, InstanceInfo, RunId};
 
 /// Every confirmed write is on at least `required` of the `confirmers`, and the primary refuses writes without that many.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,9 +25,34 @@ pub struct Durability {
     pub confirmers: BTreeMap<Address, Option<RunId>>,
     /// The number of replicas that acknowledge writes and announce no address that the nodes can use.
     pub unidentified: u32,
-    /// The members that may have a `min-replicas-to-write` from the nodes, in memory or in their configuration file.
+    /// The members that may have a `min-replicas-to-write` or a start fence from the nodes, in memory or in their configuration file.
     pub configured: BTreeSet<Address>,
     pub problem: Option<MinimumProblem>,
+    /// The members that were told to save their start fence. A node of 0.6.0 drops this field and the next, which only repeats work.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub fences: BTreeMap<Address, StartFence>,
+    /// The members that are known to have no confirmed write that the primary lacks.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub covered: BTreeSet<Address>,
+}
+
+/// An attempt to save `replicaof 0.0.0.0 0` in a member's configuration file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartFence {
+    pub process: RunId,
+    pub is_saved: bool,
+    /// How often the process had rewritten its file afterwards; `None` until that is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewrites: Option<u64>,
+}
+
+/// How an instance saves its configuration and its data, which a plain INFO does not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Saving {
+    /// The calls of `CONFIG REWRITE`. Always 0 before Redis 7.0, which counts no subcommands.
+    pub rewrites: u64,
+    /// It has `appendfsync always`.
+    pub syncs_always: bool,
 }
 
 /// Why the primary's `min-replicas-to-write` cannot be relied on.
@@ -36,7 +61,7 @@ pub struct Durability {
 pub enum MinimumProblem {
     /// The primary does not let the nodes read or set it.
     Denied,
-    /// `CONFIG REWRITE` failed, so a restart loses it.
+    /// Recorded by 0.6.0 for a failed `CONFIG REWRITE`, which [`StartFence`] shows instead.
     Unsaved,
 }
 
@@ -68,8 +93,9 @@ pub enum DurabilityCheck {
     /// The candidate has all of them.
     #[default]
     All,
-    /// The primary has lost its data, and the candidate has all of them that any instance still has.
-    Surviving,
+    /// Nothing: the primary has restarted, and the candidate has the best data that any member shows.
+    #[serde(rename = "surviving")]
+    Recovery,
     /// Nothing: the primary hands them over, or an operator has accepted their loss.
     Waived,
 }
@@ -103,7 +129,24 @@ impl WriteMinimum {
     }
 }
 
+impl Failover {
+    /// Whether the candidate is proven to have every confirmed write, or gets them all from the primary.
+    pub fn keeps_confirmed_writes(&self) -> bool {
+        self.kind == FailoverKind::Coordinated || self.check == DurabilityCheck::All
+    }
+}
+
 impl Group {
+    /// Returns whether the writes that only this instance had may include confirmed ones; `None` without `confirming-replicas`.
+    pub fn confirmed_loss_of(&self, instance: Address) -> Option<ConfirmedLoss> {
+        let is_covered = self.active_durability()?.covered.contains(&instance);
+        Some(if is_covered {
+            ConfirmedLoss::None
+        } else {
+            ConfirmedLoss::Possible
+        })
+    }
+
     /// Returns the record of a group that has `confirming-replicas`. Without the setting a record only remains to clean up.
     pub fn active_durability(&self) -> Option<&Durability> {
         self.durability.as_deref().filter(|_| self.manages_minimum())

@@ -38,6 +38,17 @@ pub struct LostWrites {
     /// size by a later process at that address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_id: Option<RunId>,
+    /// Set in a group with `confirming-replicas`, when the report is committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmed: Option<ConfirmedLoss>,
+}
+
+/// Whether a loss includes writes that `WAIT` has confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConfirmedLoss {
+    None,
+    Possible,
 }
 
 impl LostWrites {

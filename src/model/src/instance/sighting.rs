@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AckingReplicas, Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant,
-    Lineage, LoadedKeys, Member, RunId, ServerRelease, StreamHistory, Timestamp, WriteMinimum, WriteRefusal,
+    Lineage, LoadedKeys, Member, RunId, Saving, ServerRelease, StreamHistory, Timestamp, WriteMinimum, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -135,8 +135,10 @@ pub struct InstanceInfo {
     pub aof_write_failed: bool,
     /// `min_slaves_good_slaves` is present: writes require a replica in sync.
     pub needs_replicas: bool,
-    /// Read together with INFO, but only by the leader and from a primary with `confirming-replicas`.
+    /// Read together with INFO, but only by the leader and in a group with `confirming-replicas`.
     pub write_minimum: WriteMinimum,
+    /// Read whenever `write_minimum` is.
+    pub saving: Option<Saving>,
     pub acking_replicas: AckingReplicas,
     /// A `module:` line lacks the option `handle-atomic-slot-migration`.
     pub module_blocks_atomic_migration: bool,

@@ -21,6 +21,9 @@ pub struct StartReport {
     /// How long the instance has been asking. Its previous process ended before that.
     #[serde(default)]
     pub waited_ms: DurationMs,
+    /// The process whose exit the parent has just seen. Only that proves its end: a second parent may have the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<RunId>,
 }
 
 /// The role in which an instance starts.

@@ -266,6 +266,7 @@ impl RawInfoFields {
             aof_write_failed: self.log_failed && self.has_log == Some(true),
             needs_replicas: self.needs_replicas,
             write_minimum: WriteMinimum::NotRead,
+            saving: None,
             acking_replicas: self.acking_replicas,
             module_blocks_atomic_migration: self.has_module_against_atomic,
             failing_over: self.failing_over,
@@ -365,6 +366,13 @@ fn short(value: &str) -> String {
 pub fn info_number(info: &str, name: &str) -> Option<u64> {
     let mut lines = info.lines();
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+}
+
+/// Returns the calls of `CONFIG REWRITE` in `INFO commandstats`.
+pub fn count_config_rewrites(stats: &str) -> u64 {
+    let mut lines = stats.lines();
+    let calls = lines.find_map(|line| line.strip_prefix("cmdstat_config|rewrite:calls=")?.split(',').next());
+    calls.and_then(|calls| calls.parse().ok()).unwrap_or_default()
 }
 
 /// Counts the calls in `INFO commandstats`, excluding commands used for monitoring, replication and

@@ -1,6 +1,6 @@
 //! Human-readable formatting of counts, durations, sizes and times.
 
-use crate::{DAY_MS, DurationMs, LossCount, Timestamp, WriteLoss};
+use crate::{ConfirmedLoss, DAY_MS, DurationMs, LossCount, Timestamp, WriteLoss};
 
 /// Truncates `text` to at most `bytes_max` bytes, at a character boundary.
 pub fn truncate(text: &str, bytes_max: usize) -> &str {
@@ -82,6 +82,16 @@ pub fn format_loss(loss: &WriteLoss) -> String {
             let most = bytes_max.map_or_else(String::new, |bytes| format!(", at most {}", count(bytes, "byte")));
             format!("what was lost is unknown{most}: {why}")
         }
+    }
+}
+
+/// Like [`format_loss`], with the verdict on confirmed writes if the group has them.
+pub fn format_loss_with_verdict(loss: &WriteLoss, confirmed: Option<ConfirmedLoss>) -> String {
+    let amount = format_loss(loss);
+    match confirmed.filter(|_| loss.is_possible()) {
+        None => amount,
+        Some(ConfirmedLoss::None) => format!("{amount}; no confirmed write was lost"),
+        Some(ConfirmedLoss::Possible) => format!("{amount}; confirmed writes may be lost"),
     }
 }
 

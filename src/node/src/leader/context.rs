@@ -142,6 +142,11 @@ fn points(order: &Order) -> Option<(FailPoint, FailPoint)> {
         Order::Pause { .. } => Some((FailPoint::BeforePause, FailPoint::AfterPause)),
         Order::StepDown { .. } | Order::Yield { .. } => Some((FailPoint::BeforeStepDown, FailPoint::AfterStepDown)),
         Order::TakeBack => Some((FailPoint::BeforeTakeBack, FailPoint::AfterTakeBack)),
-        Order::Hold | Order::Unpause | Order::Disconnect | Order::Require { .. } | Order::CloseClients => None,
+        Order::Hold
+        | Order::Unpause
+        | Order::Disconnect
+        | Order::Require { .. }
+        | Order::CloseClients
+        | Order::SaveFence(_) => None,
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cfgserver_failover::planner::Order;
+use cfgserver_failover::planner::{ConfigFile, Order};
 use cfgserver_leader::conversations::{InstanceConnection, MayWrite, OrderConnection, Request};
 use cfgserver_leader::leadership::OtherClusterNodes;
 use cfgserver_model::replies::OrderError;
@@ -127,12 +127,17 @@ impl<T: Transport> OrderLink<T> {
         }
     }
 
-    async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<InstanceInfo>, OrderError> {
+    async fn carry_out(
+        &mut self,
+        order: &Order,
+        file: ConfigFile,
+        may_write: MayWrite<'_>,
+    ) -> Result<Option<InstanceInfo>, OrderError> {
         let may_hit_replicas = may_hit_replicas(order, &self.info) && !self.was_followed_by_one;
         if may_hit_replicas && self.info.clients < MANY_CLIENTS {
             wait_for_replicas(&self.transport, &mut self.link).await?;
         }
-        let mut requests = order.form(self.info.failing_over);
+        let mut requests = order.form(self.info.failing_over, file);
         loop {
             if !may_write(&self.info) {
                 return Err(OrderError::LeaseLost);
@@ -221,7 +226,7 @@ impl<T: Transport> OrderConnection for OrderLink<T> {
     /// within the rest of `limit`.
     fn execute<'a>(
         &'a mut self,
-        order: &'a Order,
+        (order, file): (&'a Order, ConfigFile),
         expected: &'a RunId,
         may_write: MayWrite<'a>,
         limit: Duration,
@@ -232,7 +237,7 @@ impl<T: Transport> OrderConnection for OrderLink<T> {
                 return Err(OrderError::OtherProcess { found });
             }
             let transport = self.transport.clone();
-            let done = with_timeout(&transport, limit, self.carry_out(order, may_write)).await;
+            let done = with_timeout(&transport, limit, self.carry_out(order, file, may_write)).await;
             if let Err(OrderError::Link(error)) = &done {
                 self.link.poison(error.clone());
             }

@@ -12,7 +12,7 @@ pub(super) enum OrderPipelineOutcome {
     Done,
     /// The instance rejected the order, with this error text.
     Refused(String),
-    /// The order was carried out, but `CONFIG REWRITE` failed with this error text.
+    /// `CONFIG REWRITE` failed with this error text.
     Unsaved(String),
     /// Nothing was executed, because the instance rejects a non-essential part of the transaction.
     Retry {
@@ -33,7 +33,7 @@ pub(super) struct OrderPipeline {
     decisive: Option<usize>,
     /// The first request is MULTI, and the last one before INFO is EXEC.
     is_transaction: bool,
-    /// The last request before INFO is `CONFIG REWRITE`, and its failure is part of the outcome.
+    /// The request after the decisive one is `CONFIG REWRITE`, and its failure is part of the outcome.
     reports_unsaved: bool,
 }
 
@@ -78,10 +78,10 @@ impl OrderPipeline {
         let Some(answer) = answers.get(decisive) else {
             return OrderPipelineOutcome::Refused("reply missing".to_owned());
         };
+        if let Some(text) = self.rewrite_error(decisive, answers) {
+            return OrderPipelineOutcome::Unsaved(text);
+        }
         match answers {
-            [.., RedisReply::Error(text)] if self.reports_unsaved && verdict(answer) == OrderPipelineOutcome::Done => {
-                OrderPipelineOutcome::Unsaved(text.to_string())
-            }
             // MULTI was refused: the requests were executed one by one.
             [RedisReply::Error(_), ..] if self.is_transaction => verdict(answer),
             [.., RedisReply::Array(results)] if self.is_transaction => match results.get(decisive - 1) {
@@ -91,6 +91,19 @@ impl OrderPipeline {
             // If the decisive command itself was refused, a retry without the other parts would not help.
             _ if is_refusal(answer) || !self.is_transaction => verdict(answer),
             _ => self.retry(decisive, answers),
+        }
+    }
+
+    fn rewrite_error(&self, decisive: usize, answers: &[RedisReply]) -> Option<String> {
+        let reply = match answers {
+            _ if !self.reports_unsaved => None,
+            // The results of a transaction do not include MULTI.
+            [.., RedisReply::Array(results)] if self.is_transaction => results.get(decisive),
+            _ => answers.get(decisive + 1),
+        };
+        match reply.filter(|reply| is_refusal(reply))? {
+            RedisReply::Error(text) => Some(text.to_string()),
+            _ => None,
         }
     }
 
@@ -130,7 +143,10 @@ impl OrderPipeline {
         };
         let refused = refused.join("; ");
         OrderPipelineOutcome::Retry {
-            pipeline: requests,
+            pipeline: Self {
+                reports_unsaved: self.reports_unsaved,
+                ..requests
+            },
             rejected: refused,
         }
     }

@@ -1,7 +1,8 @@
 //! Translates orders into requests.
 
 use bytes::Bytes;
-use cfgserver_failover::planner::Order;
+use cfgserver_failover::planner::{ConfigFile, Order, ResumedRole};
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, HostName, InstanceInfo, WriteMinimum};
 use cfgserver_redis::request;
 
@@ -11,11 +12,15 @@ use crate::links::OrderPipeline;
 pub(super) trait OrderRequests {
     /// Builds the requests for the order, as one transaction where possible. `failing_over` comes
     /// from the instance's INFO and says whether its own `FAILOVER` is in progress.
-    fn form(&self, failing_over: Option<bool>) -> OrderPipeline;
+    fn form(&self, failing_over: Option<bool>, file: ConfigFile) -> OrderPipeline;
 }
 
 impl OrderRequests for Order {
-    fn form(&self, failing_over: Option<bool>) -> OrderPipeline {
+    fn form(&self, failing_over: Option<bool>, file: ConfigFile) -> OrderPipeline {
+        if let Self::SaveFence(role) = self {
+            return save_fence(command(self), role);
+        }
+        let rewrite = (file == ConfigFile::Rewrite).then(|| request(["CONFIG", "REWRITE"]));
         let mut parts = Vec::new();
         // Redis refuses SLAVEOF during its own FAILOVER and pauses writes, and a FAILOVER whose target is gone never
         // ends. ABORT is in the same transaction, because otherwise a primary that becomes a replica would accept the
@@ -46,8 +51,9 @@ impl OrderRequests for Order {
         }
         if let Self::Require { replicas } = self {
             let [_, max_lag] = WriteMinimum::settings(*replicas);
-            parts.extend([config_set(max_lag), command(self), request(["CONFIG", "REWRITE"])]);
-            return OrderPipeline::one_by_one(parts, Some(1)).reporting_unsaved();
+            parts.extend([config_set(max_lag), command(self)]);
+            parts.extend(rewrite);
+            return OrderPipeline::one_by_one(parts, Some(1));
         }
         if *self == Self::CloseClients {
             return OrderPipeline::one_by_one(vec![command(self), kill_clients("pubsub")], Some(0));
@@ -56,12 +62,11 @@ impl OrderRequests for Order {
         parts.push(command(self));
         let (changes_role, disconnects) = match self {
             Self::Promote => (true, true),
-            Self::Disconnect | Self::StepDown { saves: true, .. } => (true, false),
             Self::ReplicaOf { disconnect_clients, .. } => (true, *disconnect_clients),
             _ => (false, false),
         };
         if changes_role {
-            parts.push(request(["CONFIG", "REWRITE"]));
+            parts.extend(rewrite);
         }
         if disconnects {
             parts.extend([kill_clients("normal"), kill_clients("pubsub")]);
@@ -70,17 +75,36 @@ impl OrderRequests for Order {
     }
 }
 
+/// `CONFIG REWRITE` saves the present role, so the instance is a replica of nobody for that one command.
+fn save_fence(disconnect: Vec<Bytes>, role: &ResumedRole) -> OrderPipeline {
+    let save = if defects::is_on(Mutation::StartFenceNotSaved) {
+        request(["PING"])
+    } else {
+        request(["CONFIG", "REWRITE"])
+    };
+    let mut parts = vec![disconnect, save];
+    match role {
+        ResumedRole::Primary => parts.push(command(&Order::Promote)),
+        ResumedRole::Replica { primary, host } => parts.push(replicate_from(*primary, host.as_ref())),
+        ResumedRole::Disconnected => {}
+    }
+    OrderPipeline::new(parts, 0).reporting_unsaved()
+}
+
+fn replicate_from(primary: Address, host: Option<&HostName>) -> Vec<Bytes> {
+    request(["SLAVEOF", &told_as(primary, host), &primary.port.to_string()])
+}
+
 /// The command whose reply decides about the outcome.
 fn command(order: &Order) -> Vec<Bytes> {
     match order {
         Order::Promote => request(["SLAVEOF", "NO", "ONE"]),
-        Order::ReplicaOf { primary, host, .. } => {
-            let host = told_as(*primary, host.as_ref());
-            request(["SLAVEOF", &host, &primary.port.to_string()])
-        }
+        Order::ReplicaOf { primary, host, .. } => replicate_from(*primary, host.as_ref()),
         Order::Pause { ms } => request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]),
         Order::Unpause => request(["CLIENT", "UNPAUSE"]),
-        Order::Hold | Order::Disconnect | Order::StepDown { .. } => request(["SLAVEOF", InstanceInfo::NO_PRIMARY, "0"]),
+        Order::Hold | Order::Disconnect | Order::StepDown { .. } | Order::SaveFence(_) => {
+            request(["SLAVEOF", InstanceInfo::NO_PRIMARY, "0"])
+        }
         Order::Yield { to, host, ms } => request([
             "FAILOVER",
             "TO",
@@ -123,11 +147,11 @@ mod tests {
     }
 
     fn sent(order: &Order) -> Vec<String> {
-        lines(&order.form(None))
+        lines(&order.form(None, ConfigFile::Rewrite))
     }
 
     fn outcome(order: &Order, answers: &[RedisReply]) -> OrderPipelineOutcome {
-        order.form(Some(false)).outcome(answers)
+        order.form(Some(false), ConfigFile::Rewrite).outcome(answers)
     }
 
     /// The next requests after these replies, and the parts that were refused.
@@ -201,7 +225,7 @@ mod tests {
         ];
         assert_eq!(sent(&served), expected);
         let refused = [RedisReply::OK, error("NOPERM"), queued(), queued(), error("EXECABORT")];
-        let (without, _) = retry(&served.form(None), &refused);
+        let (without, _) = retry(&served.form(None, ConfigFile::Rewrite), &refused);
         assert_eq!(lines(&without)[1..3], ["SLAVEOF 127.0.0.1 0", "CONFIG REWRITE"]);
         assert_eq!(
             sent(&detach(InstanceInfo::DETACHED_SILENT))[1],
@@ -244,7 +268,7 @@ mod tests {
             queued(),
             error("EXECABORT"),
         ];
-        let (requests, without) = retry(&Order::Promote.form(None), &no_config);
+        let (requests, without) = retry(&Order::Promote.form(None, ConfigFile::Rewrite), &no_config);
         let expected = [
             "MULTI",
             "SLAVEOF NO ONE",
@@ -267,7 +291,7 @@ mod tests {
             error("NOPERM"),
             error("EXECABORT"),
         ];
-        let (requests, _) = retry(&Order::Promote.form(None), &no_kill);
+        let (requests, _) = retry(&Order::Promote.form(None, ConfigFile::Rewrite), &no_kill);
         assert_eq!(
             lines(&requests),
             ["MULTI", "SLAVEOF NO ONE", "CONFIG REWRITE", "EXEC", "INFO"]
@@ -290,7 +314,7 @@ mod tests {
     #[test]
     fn without_exec_the_parts_are_sent_one_by_one() {
         let answers = [RedisReply::OK, queued(), queued(), error("ERR unknown command 'EXEC'")];
-        let (requests, without) = retry(&follow(false).form(None), &answers);
+        let (requests, without) = retry(&follow(false).form(None, ConfigFile::Rewrite), &answers);
         let expected = ["DISCARD", "SLAVEOF fd00::1 6380", "CONFIG REWRITE", "INFO"];
         assert_eq!(lines(&requests), expected);
         assert!(without.starts_with("EXEC: ERR"), "{without}");
@@ -305,7 +329,8 @@ mod tests {
     #[test]
     fn a_full_instance_gets_the_order_without_a_transaction() {
         let full = || error("OOM command not allowed when used memory > 'maxmemory'.");
-        let after = |order: &Order, answers: &[RedisReply]| retry(&order.form(Some(true)), answers).0;
+        let after =
+            |order: &Order, answers: &[RedisReply]| retry(&order.form(Some(true), ConfigFile::Rewrite), answers).0;
         let answers = [RedisReply::OK, full(), full(), full(), error("EXECABORT")];
         let requests = after(&follow(false), &answers);
         let expected = ["FAILOVER ABORT", "SLAVEOF fd00::1 6380", "CONFIG REWRITE", "INFO"];
@@ -370,7 +395,7 @@ mod tests {
         );
         // Only CLIENT PAUSE was refused: FAILOVER pauses writes as well.
         let answers = [RedisReply::OK, error("NOPERM"), queued(), error("EXECABORT")];
-        let (requests, _) = retry(&order.form(None), &answers);
+        let (requests, _) = retry(&order.form(None, ConfigFile::Rewrite), &answers);
         assert_eq!(lines(&requests), ["FAILOVER TO 10.0.0.2 6379 TIMEOUT 70", "INFO"]);
         let answers = [RedisReply::OK, queued(), error("NOPERM"), error("EXECABORT")];
         assert_eq!(
@@ -393,23 +418,57 @@ mod tests {
     fn taking_back_undoes_a_failover_a_demotion_and_a_pause() {
         let expected = ["FAILOVER ABORT", "SLAVEOF NO ONE", "CLIENT UNPAUSE", "INFO"];
         for failing_over in [None, Some(true)] {
-            assert_eq!(lines(&Order::TakeBack.form(failing_over)), expected);
+            assert_eq!(
+                lines(&Order::TakeBack.form(failing_over, ConfigFile::Rewrite)),
+                expected
+            );
         }
         let nothing_to_abort = [error("ERR No failover in progress."), RedisReply::OK, RedisReply::OK];
         assert_eq!(outcome(&Order::TakeBack, &nothing_to_abort), OrderPipelineOutcome::Done);
         let to = "10.0.0.2:6379".parse().unwrap();
-        let step_down = |saves| sent(&Order::StepDown { to, saves });
-        assert_eq!(step_down(false), ["SLAVEOF 0.0.0.0 0", "INFO"]);
-        assert_eq!(
-            step_down(true),
-            ["MULTI", "SLAVEOF 0.0.0.0 0", "CONFIG REWRITE", "EXEC", "INFO"]
-        );
+        assert_eq!(sent(&Order::StepDown { to }), ["SLAVEOF 0.0.0.0 0", "INFO"]);
+    }
+
+    #[test]
+    fn only_the_order_that_saves_a_start_fence_rewrites_a_fenced_file() {
+        for order in [Order::Promote, follow(true), Order::Require { replicas: 1 }] {
+            assert!(sent(&order).contains(&"CONFIG REWRITE".to_owned()), "{order}");
+            let kept = lines(&order.form(None, ConfigFile::Keep));
+            assert!(!kept.contains(&"CONFIG REWRITE".to_owned()), "{order}");
+        }
+        let saving = Order::SaveFence(ResumedRole::Primary).form(None, ConfigFile::Keep);
+        let expected = [
+            "MULTI",
+            "SLAVEOF 0.0.0.0 0",
+            "CONFIG REWRITE",
+            "SLAVEOF NO ONE",
+            "EXEC",
+            "INFO",
+        ];
+        assert_eq!(lines(&saving), expected);
+    }
+
+    #[test]
+    fn a_start_fence_that_is_not_saved_is_reported() {
+        let saving = Order::SaveFence(ResumedRole::Primary).form(None, ConfigFile::Keep);
+        let (ok, unsaved) = (RedisReply::OK, OrderPipelineOutcome::Unsaved("ERR x".to_owned()));
+        let executed = |rewrite: RedisReply| {
+            let results = RedisReply::Array(vec![ok.clone(), rewrite, ok.clone()]);
+            saving.outcome(&[ok.clone(), queued(), queued(), queued(), results])
+        };
+        assert_eq!(executed(ok.clone()), OrderPipelineOutcome::Done);
+        assert_eq!(executed(error("ERR x")), unsaved);
+        let denied = [ok.clone(), queued(), error("ERR x"), queued(), error("EXECABORT")];
+        assert_eq!(saving.outcome(&denied), unsaved);
+        let full = || error("OOM command not allowed when used memory > 'maxmemory'.");
+        let (one_by_one, _) = retry(&saving, &[ok.clone(), full(), full(), full(), error("EXECABORT")]);
+        assert_eq!(one_by_one.outcome(&[ok.clone(), error("ERR x"), ok.clone()]), unsaved);
     }
 
     /// Redis replies "REPLICAOF not allowed while failing over", and pauses writes until then.
     #[test]
     fn a_failover_in_progress_is_aborted_in_the_transaction_that_changes_the_role() {
-        let failing_over = |order: &Order| lines(&order.form(Some(true)));
+        let failing_over = |order: &Order| lines(&order.form(Some(true), ConfigFile::Rewrite));
         let expected = [
             "MULTI",
             "FAILOVER ABORT",
@@ -428,7 +487,7 @@ mod tests {
             sent(&Order::Unpause),
             "no failover refuses that"
         );
-        let requests = follow(false).form(Some(true));
+        let requests = follow(false).form(Some(true), ConfigFile::Rewrite);
         let exec =
             |turned: RedisReply| RedisReply::Array(vec![error("ERR No failover in progress."), turned, RedisReply::OK]);
         let whole = |exec: RedisReply| requests.outcome(&[RedisReply::OK, queued(), queued(), queued(), exec]);

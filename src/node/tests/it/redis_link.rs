@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::planner::Order;
+use cfgserver_failover::planner::{ConfigFile, Order};
 use cfgserver_leader::conversations::{InstanceConnection as _, OrderConnection as _};
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::{Address, GroupConfig, InstanceInfo, MyId, OwnCluster, Role, RunId, Term};
@@ -37,7 +37,9 @@ async fn open(server: &Server) -> OrderLink {
 
 async fn give(link: &mut OrderLink, order: Order) -> Result<Option<Role>, OrderError> {
     let expected = link.last_info().run_id.clone();
-    let info = link.execute(&order, &expected, &|_: &InstanceInfo| true, SOON).await?;
+    let info = link
+        .execute((&order, ConfigFile::Rewrite), &expected, &|_: &InstanceInfo| true, SOON)
+        .await?;
     Ok(info.map(|info| info.role))
 }
 
@@ -208,7 +210,12 @@ async fn another_process_gets_no_order() {
     let mut link = open(&replica).await;
     let found = link.last_info().run_id.clone();
     let refused = link
-        .execute(&Order::Promote, &RunId::new("other"), &|_: &InstanceInfo| true, SOON)
+        .execute(
+            (&Order::Promote, ConfigFile::Rewrite),
+            &RunId::new("other"),
+            &|_: &InstanceInfo| true,
+            SOON,
+        )
         .await;
     assert_eq!(refused, Err(OrderError::OtherProcess { found }));
     assert!(replica.says("role:slave").await);
@@ -224,13 +231,23 @@ async fn a_process_that_was_restarted_gets_no_order_over_the_old_link() {
     let before = link.last_info().run_id.clone();
     replica.restart().await;
     let info = link
-        .execute(&Order::Promote, &before, &|_: &InstanceInfo| true, SOON)
+        .execute(
+            (&Order::Promote, ConfigFile::Rewrite),
+            &before,
+            &|_: &InstanceInfo| true,
+            SOON,
+        )
         .await;
     let info = info.unwrap().unwrap();
     assert_ne!(info.run_id, before, "the new process was only looked at");
     assert_eq!(info.role, Role::Replica);
     let refused = link
-        .execute(&Order::Promote, &before, &|_: &InstanceInfo| true, SOON)
+        .execute(
+            (&Order::Promote, ConfigFile::Rewrite),
+            &before,
+            &|_: &InstanceInfo| true,
+            SOON,
+        )
         .await;
     assert!(matches!(refused, Err(OrderError::OtherProcess { .. })), "{refused:?}");
     assert!(replica.says("role:slave").await);
@@ -245,12 +262,19 @@ async fn the_fence_is_asked_right_before_each_write() {
     let mut link = open(&replica).await;
     let run_id = link.last_info().run_id.clone();
     let refused = link
-        .execute(&Order::Promote, &run_id, &|_: &InstanceInfo| false, SOON)
+        .execute(
+            (&Order::Promote, ConfigFile::Rewrite),
+            &run_id,
+            &|_: &InstanceInfo| false,
+            SOON,
+        )
         .await;
     assert_eq!(refused, Err(OrderError::LeaseLost));
     let asked = AtomicU32::new(0);
     let once = |_: &InstanceInfo| asked.fetch_add(1, Ordering::Relaxed) == 0;
-    let refused = link.execute(&Order::Promote, &run_id, &once, SOON).await;
+    let refused = link
+        .execute((&Order::Promote, ConfigFile::Rewrite), &run_id, &once, SOON)
+        .await;
     assert_eq!(
         refused,
         Err(OrderError::LeaseLost),
@@ -441,7 +465,12 @@ async fn an_order_without_an_answer_times_out_and_the_link_is_not_used_again() {
     let expected = RunId::new("aa");
     for _ in 0..2 {
         let reply = link
-            .execute(&Order::Promote, &expected, &|_: &InstanceInfo| true, PATIENCE)
+            .execute(
+                (&Order::Promote, ConfigFile::Rewrite),
+                &expected,
+                &|_: &InstanceInfo| true,
+                PATIENCE,
+            )
             .await;
         assert_eq!(reply, Err(OrderError::Link(LinkError::TimedOut)));
     }

@@ -346,6 +346,7 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
                     ips: vec![[10, 0, 0, 1].into()],
                     saved_ms: Some(5),
                     waited_ms: 200,
+                    ended: None,
                 }),
             },
         ),

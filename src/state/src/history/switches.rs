@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use cfgserver_model::text::format_duration;
 use cfgserver_model::{
-    AbortedFailover, Address, Event, EventKind, Failover, FailoverAbortReason, FailoverStage, Group, LostWrites,
-    ReconfStep, RequestedBy, Revision, Switch, Timestamp, WriteLoss,
+    AbortedFailover, Address, ConfirmedLoss, DurabilityCheck, Event, EventKind, Failover, FailoverAbortReason,
+    FailoverStage, Group, LostWrites, ReconfStep, RequestedBy, Revision, Switch, Timestamp, WriteLoss,
 };
 
 use super::{HistoryEvent, HistoryRecord, SwitchKind, SwitchRecord};
@@ -46,28 +46,49 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
         None if new.members.contains_key(&last.from) => SwitchKind::Adopted,
         None => SwitchKind::Readdressed,
     };
-    let lost = old.failover.as_ref().and_then(|failover| accepted_gap(failover, last));
+    let lost = loss_by_switch(old, kind, last);
     Some(SwitchRecord {
         lost: lost.map(Arc::new),
         ..with_phases(old, kind, Some(last.to), last.at)
     })
 }
 
-/// Returns the report on the writes that a failover gave up. A report on the returned primary replaces it.
-fn accepted_gap(failover: &Failover, switch: &Switch) -> Option<LostWrites> {
-    let gap = format_duration(failover.gap_ms.filter(|_| failover.candidate == switch.to)?);
+/// Returns the report on the writes that a switch gave up, or may have.
+fn loss_by_switch(old: &Group, kind: SwitchKind, switch: &Switch) -> Option<LostWrites> {
+    let failover = old.failover.as_ref().filter(|failover| failover.candidate == switch.to);
+    let gap = failover.and_then(|failover| failover.gap_ms).map(format_duration);
+    let gap = gap.map(|gap| format!("the new primary had missed at least the last {gap}"));
+    let doubt = missing_proof(old, kind, failover);
+    let why = gap.or(doubt.map(str::to_owned))?;
     Some(LostWrites {
-        instance: failover.old_primary,
+        instance: failover.map_or(switch.from, |failover| failover.old_primary),
         at: switch.at,
         loss: WriteLoss::Unknown {
-            why: format!("the new primary had missed at least the last {gap}").into(),
+            why: why.into(),
             bytes_max: None,
         },
         saved: None,
         kept: None,
         switch: Some(switch.revision),
         run_id: None,
+        confirmed: match doubt {
+            Some(_) => Some(ConfirmedLoss::Possible),
+            None => old.manages_minimum().then_some(ConfirmedLoss::None),
+        },
     })
+}
+
+/// Returns why a switch in a group with `confirming-replicas` is not proven to keep every confirmed write.
+fn missing_proof(old: &Group, kind: SwitchKind, failover: Option<&Failover>) -> Option<&'static str> {
+    // A group that was added by the address of a replica has had no primary so far.
+    let had_primary = old.primary_member().is_some_and(|member| member.synced);
+    match failover {
+        _ if !old.manages_minimum() || kind == SwitchKind::Readdressed => None,
+        Some(failover) if failover.keeps_confirmed_writes() => None,
+        Some(failover) if failover.check == DurabilityCheck::Recovery => Some("the primary had restarted"),
+        Some(_) => Some("an operator accepted old data"),
+        None => had_primary.then_some("these nodes did not make the switch"),
+    }
 }
 
 /// Returns the record for a failover that this entry aborted, or that could not be opened.
@@ -146,7 +167,7 @@ pub(super) fn lost(
     let known = lost.switch.and_then(|revision| {
         let record = after.history().get(revision)?;
         let is_of_other = record.lost_by().is_some_and(|other| other != lost.instance);
-        if is_of_other && after.header().level >= SECOND_LOSS_LEVEL {
+        if is_of_other && after.header().level >= SECOND_LOSS_LEVEL || has_unproven_switch(record) {
             return None;
         }
         Some((
@@ -174,6 +195,15 @@ pub(super) fn lost(
         };
         (after.revision(), record)
     })
+}
+
+/// Whether a record says that its switch may have lost confirmed writes. What one instance shows later does not disprove that.
+fn has_unproven_switch(record: &HistoryRecord) -> bool {
+    let HistoryEvent::Switched(switched) = &record.what else {
+        return false;
+    };
+    let own_report = switched.lost.as_ref().filter(|lost| lost.run_id.is_none());
+    own_report.is_some_and(|lost| lost.confirmed == Some(ConfirmedLoss::Possible))
 }
 
 /// Feature level from which the old primary no longer counts among the replicas to reconfigure. All

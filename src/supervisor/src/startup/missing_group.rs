@@ -231,6 +231,7 @@ mod tests {
                 ips: vec![own.ip],
                 saved_ms: None,
                 waited_ms: 0,
+                ended: None,
             },
         );
         let primary = |change: &dyn Fn(&mut Facts<'_>)| {

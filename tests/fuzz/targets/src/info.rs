@@ -183,6 +183,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         aof_write_failed: lines.is("aof_enabled", "1") && lines.is("aof_last_write_status", "err"),
         needs_replicas: lines.last(&["min_slaves_good_slaves"]).is_some(),
         write_minimum: WriteMinimum::NotRead,
+        saving: None,
         acking_replicas: acking(&lines),
         module_blocks_atomic_migration: lines
             .0

@@ -163,7 +163,7 @@ impl Stage {
         match (self.relieved.get(&self.fleet.servers[who].address), &order) {
             (Some((_, true)), Order::Promote) => Order::TakeBack,
             (Some((to, _)), Order::ReplicaOf { primary, .. }) if *primary == STEPPED_DOWN => {
-                Order::StepDown { to: *to, saves: false }
+                Order::StepDown { to: *to }
             }
             (_, Order::ReplicaOf { primary, .. }) if *primary == STEPPED_DOWN => Order::Hold,
             _ => order,

@@ -285,6 +285,7 @@ fn order_name(order: &Order) -> &'static str {
         Order::Yield { .. } => "order: fail over",
         Order::TakeBack => "order: take back",
         Order::Disconnect => "order: disconnect",
+        Order::SaveFence(_) => "order: save the start fence",
         Order::Require { replicas: 0 } => "order: require no replica",
         Order::Require { .. } => "order: require replicas",
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::planner::Order;
+use cfgserver_failover::planner::{ConfigFile, Order};
 use cfgserver_leader::conversations::{
     InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, Request,
 };
@@ -230,7 +230,7 @@ impl OrderConnection for ObservedOrderLink {
 
     fn execute<'a>(
         &'a mut self,
-        order: &'a Order,
+        (order, file): (&'a Order, ConfigFile),
         expected: &'a RunId,
         may_write: MayWrite<'a>,
         limit: Duration,
@@ -248,7 +248,7 @@ impl OrderConnection for ObservedOrderLink {
                 });
                 is_allowed
             };
-            self.link.execute(order, expected, &observe, limit).await
+            self.link.execute((order, file), expected, &observe, limit).await
         })
     }
 }

@@ -149,7 +149,9 @@ fn switch(switched: &SwitchRecord) -> String {
         return format!("! group {group}: {from} was not replaced ({kind}), aborted{after}: {fault}");
     }
     let was_replica = lost.as_ref().is_some_and(|lost| lost.loss.is_of_replica());
-    let lost = lost.as_ref().map(|lost| text::format_loss(&lost.loss));
+    let lost = lost
+        .as_ref()
+        .map(|lost| text::format_loss_with_verdict(&lost.loss, lost.confirmed));
     if *switched_kind == SwitchKind::Stray {
         let lost = lost.unwrap_or_default();
         let what = match *to == Some(*from) {

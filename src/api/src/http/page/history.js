@@ -1,7 +1,7 @@
 // Records of the history: as lines, and a change of a primary step by step.
 
 import { h, link, missing, state, time } from './elements.js';
-import { address, count, kindOfSwitch, lostWrites, moment, readable, span } from './words.js';
+import { address, confirmedLoss, count, kindOfSwitch, lostWrites, moment, readable, span } from './words.js';
 
 // Changes and failovers, the latest first.
 export function history(answer, now, of) {
@@ -113,7 +113,7 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
         'li',
         { class: isGood ? 'good' : 'warn' },
         h('span', { class: 'number' }, ''),
-        h('span', null, `${address(lost.instance)}: ${lostWrites(lost.loss)}`),
+        h('span', null, `${address(lost.instance)}: ${lostWrites(lost.loss)}${isGood ? '' : confirmedLoss(lost)}`),
       ),
     );
   }

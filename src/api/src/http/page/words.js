@@ -33,6 +33,12 @@ export function lostWrites({ counted, unknown }) {
   return `${count(writes, 'write')} to ${count(keys, 'key')} ${writes === 1 ? 'was' : 'were'} lost (${count(bytes, 'byte')})`;
 }
 
+// The verdict on a loss in a group with confirming-replicas.
+export function confirmedLoss({ confirmed }) {
+  if (!confirmed) return '';
+  return confirmed === 'none' ? '; no confirmed write was lost' : '; confirmed writes may be lost';
+}
+
 // `350 ms`, `3.1 s`, `12 s`, `2 min 55 s`, `3 h 5 min`, `4 d 2 h`
 export function span(ms) {
   const seconds = Math.floor(ms / 1000);

@@ -313,6 +313,7 @@ impl ConstructedFleet {
     pub(super) fn lose_writes(&mut self, name: &str, ago_ms: DurationMs) {
         let group = self.group(name);
         let lost = LostWrites {
+            confirmed: None,
             instance: group.replicas().next().map_or(group.primary, |(address, _)| *address),
             at: Timestamp(self.wall.0 - ago_ms),
             loss: WriteLoss::Counted(LossCount {
@@ -335,6 +336,7 @@ impl ConstructedFleet {
         let group = self.group(name);
         let switch = group.switches.last().unwrap();
         let lost = LostWrites {
+            confirmed: None,
             instance: switch.from,
             at: self.wall,
             loss,

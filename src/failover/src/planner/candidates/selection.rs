@@ -10,7 +10,8 @@ use std::sync::Arc;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::format_duration;
 use cfgserver_model::{
-    Address, CollectMap, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict,
+    Address, CollectMap, DurabilityCheck, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp,
+    Verdict,
 };
 
 use crate::planner::adopt::primary_as_replica;
@@ -379,7 +380,7 @@ pub(crate) fn check_candidate(
 }
 
 /// Returns the replica priority. A master reports none, so the last reported one applies.
-fn priority(member: &Member, info: &InstanceInfo) -> u32 {
+pub(crate) fn priority(member: &Member, info: &InstanceInfo) -> u32 {
     info.priority.or(member.priority).unwrap_or(PRIORITY_DEFAULT)
 }
 
@@ -516,7 +517,9 @@ fn fitness(
         leading::check(builder, purpose, address, &info)?;
     }
     let grade = grade?;
-    witnesses::check(builder, witnesses::check_for(builder, purpose), address).map_err(Ineligible::Unconfirmed)?;
+    if witnesses::check_for(builder, purpose) == DurabilityCheck::All {
+        witnesses::check(builder, address).map_err(Ineligible::Unconfirmed)?;
+    }
     Ok((info, grade))
 }
 
@@ -558,6 +561,8 @@ fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<Ins
     match sighting.verdict {
         Verdict::Unknown => return Err(Ineligible::NotProbed),
         Verdict::Down { .. } if sighting.locked_out => return Err(Ineligible::Locked),
+        // A recorded primary that answers as a replica is Down for its role alone.
+        Verdict::Down { .. } if address == builder.group.primary && builder.accepts_commands(address) => {}
         Verdict::Down { .. } => return Err(Ineligible::Down),
         Verdict::Up => {}
     }

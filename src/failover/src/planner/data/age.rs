@@ -270,9 +270,23 @@ fn positions(info: &InstanceInfo) -> impl Iterator<Item = ReplicationPosition> {
 
 /// Returns the member's replication lag by the samples of the primary's offset. Also detects a replica that stalled, or
 /// whose packets were dropped, while its link is up.
-pub(crate) fn lag_ms(
+pub(crate) fn lag_ms(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> DurationMs {
+    lag_until_ms(builder, replica, lost_at(builder))
+}
+
+/// Returns for how long the primary is known to have served after the last write that a member has.
+pub(crate) fn served_without_ms(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> DurationMs {
+    let served_at = builder
+        .sighting(builder.group.primary)
+        .and_then(|seen| seen.continuity.served_at);
+    let lag_ms = served_at.map(|end| lag_until_ms(builder, replica, end));
+    lag_ms.max(away_ms(builder, replica)).unwrap_or_default()
+}
+
+fn lag_until_ms(
     builder: &PlanBuilder<'_>,
     ObservedReplica { address, info, .. }: ObservedReplica<'_>,
+    end: Instant,
 ) -> DurationMs {
     let group = builder.group;
     let Some(primary) = builder.sighting(group.primary) else {
@@ -291,7 +305,7 @@ pub(crate) fn lag_ms(
         .find_map(|ReplicationPosition { replid, offset }| {
             let since = primary.offset_history.first_exceeded_at(&replid, offset)?;
             let until = primary.offset_history.ended_at(&replid).unwrap_or(primary.ok_reply_at);
-            Some(until.min(read_at).min(lost_at(builder)).since(since))
+            Some(until.min(read_at).min(end).since(since))
         });
     lag.unwrap_or_default()
 }

@@ -151,12 +151,10 @@ fn others<'a>(
     members.filter(move |(address, member)| **address != own && member.quarantine.is_none())
 }
 
-/// Whether a member that does not answer has the group's keys on its disk. With `confirming-replicas`, so may any member that is not
-/// known to be gone: it may only be cut off, and a queue that was empty when last seen may have filled since.
+/// Whether a member that does not answer has the group's keys on its disk.
 pub(crate) fn may_return_with_keys(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
     let answers = builder.accepts_commands(address) && builder.is_connected(address);
-    let may_have_confirmed = builder.group.manages_minimum() && !is_gone_with_its_data(builder, address);
-    member.synced && !answers && (may_have_confirmed || member.non_empty && !is_ephemeral(builder, address))
+    member.synced && !answers && member.non_empty && !is_ephemeral(builder, address)
 }
 
 /// Whether a replica answers and lacks no known write, although it may not be promoted.

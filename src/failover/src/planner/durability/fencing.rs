@@ -6,15 +6,14 @@ use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, CollectMap, Durability, DurabilityCheck, DurationMs, Failover, FailoverKind, InstanceInfo, Instant,
-    MinimumProblem, Role, WriteMinimum,
+    Address, CollectMap, Durability, DurabilityCheck, DurationMs, Failover, InstanceInfo, Instant, MinimumProblem,
+    Role, WriteMinimum,
 };
 
 use super::upkeep::last_result;
 use super::witnesses::{self, Unconfirmed, answer, possible_confirmers};
 use crate::planner::data::age::ROUNDING_MS;
-use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
-use crate::planner::safety::ended_primary::linked_replica;
+use crate::planner::plan_builder::{OrderLinkStatus, PlanBuilder};
 use crate::planner::state::FailoverAttempt;
 use crate::planner::{Action, Order};
 
@@ -30,7 +29,7 @@ const OTHERS_FIRST_MS: DurationMs = 200;
 /// How often replicas are read while they have yet to notice that the primary's process has ended.
 const NOTICE_MS: DurationMs = 100;
 /// The `min-replicas-to-write` of a candidate. One would not do: a joining instance may replicate from it.
-pub(crate) const UNREACHABLE_MINIMUM: u32 = 1_000;
+const UNREACHABLE_MINIMUM: u32 = 1_000;
 
 pub(crate) enum Fencing {
     /// Neither the old primary nor the candidate accepts writes, and the candidate has every confirmed one.
@@ -92,12 +91,25 @@ pub(crate) fn watch_links(builder: &mut PlanBuilder<'_>) {
 /// Disconnects the replicas, and checks the candidate again once their offsets are final.
 pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> Fencing {
     let candidate = failover.candidate;
-    let is_needed =
-        failover.check != DurabilityCheck::Waived && candidate != failover.old_primary && !attempt.promote_sent;
+    // Lookups already name a recorded primary, so it must refuse writes until its promotion is committed, and reported.
+    let is_reinstated = candidate == failover.old_primary;
+    let is_needed = (failover.check != DurabilityCheck::Waived || is_reinstated) && !attempt.promote_sent;
     let Some(record) = builder.group.active_durability().filter(|_| is_needed) else {
         return Fencing::Done;
     };
-    let checked = witnesses::check(builder, failover.check, candidate);
+    // A recovery has disconnected the members before its choice.
+    if failover.check != DurabilityCheck::All {
+        builder.wake_by(builder.now.plus(READ_MS));
+        return if fence_candidate(builder, candidate) {
+            Fencing::Done
+        } else {
+            Fencing::Pending
+        };
+    }
+    if is_reinstated {
+        return Fencing::Done;
+    }
+    let checked = witnesses::check(builder, candidate);
     // Streaming replicas overtake each other, so `Behind` is not final yet. Fail early for any other reason, because
     // disconnecting the replicas in vain would block writes on a working primary.
     if checked
@@ -182,6 +194,15 @@ fn is_primary_fenced(
     unlinked: &[Option<Instant>],
 ) -> Fencing {
     let primary = failover.old_primary;
+    let exited = builder
+        .state
+        .durability
+        .as_ref()
+        .and_then(|watch| watch.exited.as_ref());
+    // `cfgserver run` starts the next process as a replica.
+    if exited.is_some() && exited == record.process.as_ref() {
+        return Fencing::Done;
+    }
     let is_reachable = builder.accepts_commands(primary) && builder.is_connected(primary);
     if is_reachable && let Some(info) = fresh_info(builder, primary) {
         let has_replicas = info.acking_replicas.all > 0 || !info.replicas.is_empty() || !info.named_replicas.is_empty();
@@ -201,11 +222,10 @@ fn is_primary_fenced(
         .required
         .max(defects::is_on(Mutation::LonePrimaryReplaced).into());
     if required == 0 {
-        return match failover.kind {
-            _ if is_reachable => Fencing::Pending,
-            FailoverKind::Emptied => Fencing::Failed,
-            // The primary's supervisor has reported that the process exited, and waits before restarting it.
-            _ => Fencing::Done,
+        return if is_reachable {
+            Fencing::Pending
+        } else {
+            Fencing::Failed
         };
     }
     let has_ended = |builder: &mut PlanBuilder<'_>, since: Instant| {
@@ -222,16 +242,11 @@ fn is_primary_fenced(
     }
 }
 
-/// Fences both sides of a switchover while the primary still accepts writes. Returns whether to wait for that.
-pub(crate) fn before_stepping_down(
-    builder: &mut PlanBuilder<'_>,
-    failover: &Failover,
-    since: Instant,
-    primary: &InstanceInfo,
-) -> bool {
-    let Some(record) = builder.group.active_durability() else {
+/// Fences the candidates of a switchover while the primary still accepts writes. Returns whether to wait for that.
+pub(crate) fn before_stepping_down(builder: &mut PlanBuilder<'_>, failover: &Failover) -> bool {
+    if !builder.group.manages_minimum() {
         return false;
-    };
+    }
     let mut is_pending = false;
     for candidate in failover.fenced_candidates() {
         is_pending |= !fence_candidate(builder, candidate);
@@ -239,61 +254,22 @@ pub(crate) fn before_stepping_down(
     if is_pending {
         builder.wake_by(builder.now.plus(NOTICE_MS));
     }
-    require_before_restart(builder, record, since, primary) || is_pending
+    is_pending
 }
 
-/// Gives a primary without protection a minimum, in case it restarts as a primary after it has stepped down. Returns whether to wait.
-fn require_before_restart(
-    builder: &mut PlanBuilder<'_>,
-    record: &Durability,
-    since: Instant,
-    info: &InstanceInfo,
-) -> bool {
-    let (primary, replicas) = (builder.group.primary, record.minimum.max(1));
-    let order = Order::Require { replicas };
-    if builder.order_in_flight(primary) {
-        return true;
-    }
-    let was_sent = matches!(
-        builder.last_order(primary, since, |last| *last == order),
-        LastOrderStatus::Ended(_)
-    );
-    if record.required > 0 || was_sent {
+/// Makes a member a replica of nobody, whatever its role. Returns whether its order connection shows that.
+pub(super) fn is_disconnected(builder: &mut PlanBuilder<'_>, address: Address) -> bool {
+    let Some(info) = answer(builder, address).and_then(|_| fresh_info(builder, address)) else {
+        return false;
+    };
+    if info.role == Role::Primary || is_attached(&info) {
+        builder.order_with_backoff((address, &info.run_id), Order::Disconnect);
         return false;
     }
-    builder.order(primary, &info.run_id, order);
-    true
-}
-
-/// Keeps the replicas of a dead primary from copying its next process, which may start from an old file. Not while a replica has a link:
-/// a firewall also refuses connections, and the primary behind it needs its replicas.
-pub(crate) fn guard_waiting_replicas(builder: &mut PlanBuilder<'_>) {
-    let group = builder.group;
-    let is_closed = builder.sighting(group.primary).is_some_and(|seen| seen.refused);
-    if group.manages_minimum() && !group.unproven && is_closed && linked_replica(builder).is_none() {
-        disconnect_all(builder);
+    if info.saving.is_none() {
+        builder.act(Action::ReadInfo(address));
     }
-}
-
-/// Disconnects every replica that answers, so that none resyncs from a primary that has lost its data.
-pub(crate) fn disconnect_all(builder: &mut PlanBuilder<'_>) {
-    let Some(record) = builder.group.active_durability() else {
-        return;
-    };
-    for address in possible_confirmers(builder, record) {
-        let info = answer(builder, address).filter(|info| {
-            is_attached(info)
-                && info.primary == Some(builder.group.primary)
-                && builder
-                    .group
-                    .members
-                    .get(&address)
-                    .is_some_and(|member| member.quarantine.is_none())
-        });
-        if let Some(info) = info {
-            builder.order_with_backoff((address, &info.run_id), Order::Disconnect);
-        }
-    }
+    info.saving.is_some()
 }
 
 fn is_attached(info: &InstanceInfo) -> bool {
@@ -321,7 +297,7 @@ fn disconnect(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Instant
 }
 
 /// Returns since when this leader has seen a replica without a link.
-pub(crate) fn unlinked_since(builder: &PlanBuilder<'_>, address: Address) -> Option<Instant> {
+fn unlinked_since(builder: &PlanBuilder<'_>, address: Address) -> Option<Instant> {
     let watch = builder.state.durability.as_ref()?;
     watch.unlinked_at.get(&address).map(|unlinked| unlinked.since)
 }

@@ -12,8 +12,8 @@ use cfgserver_model::{
 };
 use cfgserver_state::Command;
 
-use super::DurabilityWatch;
 use super::witnesses::{answer, offset_in_stream};
+use super::{DurabilityWatch, start_fence};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::sources::recorded_process;
 use crate::planner::state::OrderLinkState;
@@ -43,6 +43,8 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     clear_former_primaries(builder, &mut next);
     if let Some(watch) = builder.state.durability.as_deref() {
         add_confirmers(builder, &mut next);
+        note_covered_members(builder, &mut next);
+        start_fence::record(builder, watch, &mut next);
         if let Some(primary) = poll(builder, watch) {
             follow_primary(builder, &primary, &mut next);
             if next == *record {
@@ -65,6 +67,19 @@ fn add_confirmers(builder: &PlanBuilder<'_>, next: &mut Durability) {
     for address in present(builder) {
         if !defects::is_on(Mutation::ConfirmerNotRecorded) {
             next.confirmers.entry(address).or_default();
+        }
+    }
+}
+
+/// A member that replicates the primary's stream has nothing else, so whatever it loses later was not confirmed.
+fn note_covered_members(builder: &PlanBuilder<'_>, next: &mut Durability) {
+    let group = builder.group;
+    next.covered.retain(|address| group.members.contains_key(address));
+    next.covered.insert(group.primary);
+    for (address, _) in group.replicas() {
+        let info = answer(builder, *address).filter(|info| info.is_streaming());
+        if info.is_some_and(|info| offset_in_stream(next, &info).is_some()) {
+            next.covered.insert(*address);
         }
     }
 }
@@ -99,24 +114,29 @@ pub(super) fn present_at(
         .collect_map()
 }
 
-/// Returns the last poll of the primary, unless the next one is due.
-fn poll(builder: &mut PlanBuilder<'_>, watch: &DurabilityWatch) -> Option<Arc<InstanceInfo>> {
-    let primary = builder.group.primary;
-    let run_id = recorded_process(builder, primary)
-        .filter(|_| builder.accepts_commands(primary) && !builder.is_busy(primary))?;
-    if let Some(OrderLinkState::Failed { at, .. }) = builder.state.links.get(&primary)
+/// Returns the last INFO on a member's order connection, and when it was read, if that connection is idle. Otherwise opens it.
+pub(super) fn open_link(builder: &mut PlanBuilder<'_>, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
+    let run_id = recorded_process(builder, address)
+        .filter(|_| builder.accepts_commands(address) && !builder.is_busy(address))?;
+    if let Some(OrderLinkState::Failed { at, .. }) = builder.state.links.get(&address)
         && !builder.is_due(at.plus(POLL_MS))
     {
         return None;
     }
-    let OrderLinkStatus::Ready {
-        info,
-        facts_at,
-        reading: false,
-    } = builder.link(primary, &run_id)
-    else {
-        return None;
-    };
+    match builder.link(address, &run_id) {
+        OrderLinkStatus::Ready {
+            info,
+            facts_at,
+            reading: false,
+        } => Some((info, facts_at)),
+        _ => None,
+    }
+}
+
+/// Returns the last poll of the primary, unless the next one is due.
+fn poll(builder: &mut PlanBuilder<'_>, watch: &DurabilityWatch) -> Option<Arc<InstanceInfo>> {
+    let primary = builder.group.primary;
+    let (info, facts_at) = open_link(builder, primary)?;
     let is_new = builder
         .state
         .switch_known
@@ -183,7 +203,7 @@ fn has_minimum(primary: &InstanceInfo, replicas: u32) -> bool {
     }
 }
 
-/// Gives the primary the committed value, and passes the barrier once that is in force and saved.
+/// Gives the primary the committed value, and passes the barrier once that is in force.
 fn enforce_minimum(
     builder: &mut PlanBuilder<'_>,
     watch: &DurabilityWatch,
@@ -191,18 +211,15 @@ fn enforce_minimum(
     next: &mut Durability,
 ) {
     let (address, replicas) = (builder.group.primary, next.minimum);
-    let result = last_result(builder, address, replicas);
-    let is_denied = |problem| problem == Some(MinimumProblem::Denied);
-    match result {
-        Some(problem) if replicas > 0 || is_denied(problem) => next.problem = problem,
-        // An unsaved 0 is no problem, and shows that `CONFIG SET` is permitted again.
-        Some(_) if is_denied(next.problem) && primary.write_minimum != WriteMinimum::Unreadable => next.problem = None,
-        _ => {}
+    if primary.write_minimum != WriteMinimum::Unreadable {
+        next.problem = last_result(builder, address, replicas).unwrap_or(next.problem);
     }
-    // A value that another leader or an operator has set may be missing from the configuration file, so send it again.
-    let may_be_unsaved = replicas > next.required && matches!(result, None | Some(Some(MinimumProblem::Denied)));
-    if !has_minimum(primary, replicas) || may_be_unsaved {
+    next.problem.take_if(|problem| *problem == MinimumProblem::Unsaved);
+    if !has_minimum(primary, replicas) {
         return require(builder, (address, &primary.run_id), replicas);
+    }
+    if replicas > 0 {
+        next.problem = None;
     }
     let Some(Barrier {
         goal,
@@ -231,6 +248,9 @@ fn enforce_minimum(
 pub(super) fn barrier(builder: &PlanBuilder<'_>, record: &Durability, watch: &DurabilityWatch) -> Option<Barrier> {
     let is_in_force = |primary: &Arc<InstanceInfo>| record.minimum > 0 && has_minimum(primary, record.minimum);
     let primary = last_poll(builder).filter(is_in_force)?;
+    // Saving the fence gives the primary a new stream, which would end the protection again.
+    let fence = record.fences.get(&builder.group.primary);
+    fence.filter(|fence| fence.process == primary.run_id)?;
     let stays = |address: &Address| {
         let absent_ms = watch.present_at.get(address).map_or(0, |at| builder.now.since(*at));
         let is_ours =
@@ -279,7 +299,8 @@ pub(super) fn barrier(builder: &PlanBuilder<'_>, record: &Durability, watch: &Du
     Some(barrier)
 }
 
-/// Takes `min-replicas-to-write` from replicas, where it would stop writes after a promotion; without the setting, from the primary too.
+/// Takes `min-replicas-to-write` from replicas, where it would stop writes after a promotion. Without the setting, takes it from the
+/// primary too, and that order saves every member's real role.
 fn clear_former_primaries(builder: &mut PlanBuilder<'_>, next: &mut Durability) {
     let group = builder.group;
     // Send nothing during a failover or repair: they track their progress by the last order to an instance.
@@ -296,10 +317,10 @@ fn clear_former_primaries(builder: &mut PlanBuilder<'_>, next: &mut Durability) 
         if !is_cleared {
             continue;
         }
-        if !next.configured.contains(&address) {
-            next.configured
-                .extend((info.needs_replicas && group.manages_minimum()).then_some(address));
-        } else if !info.needs_replicas && last_result(builder, address, 0).is_some() {
+        if !next.configured.contains(&address) || group.manages_minimum() && !info.needs_replicas {
+            continue;
+        }
+        if !info.needs_replicas && last_result(builder, address, 0).is_some() {
             next.configured.remove(&address);
         } else {
             require(builder, (address, &run_id), 0);
@@ -313,14 +334,13 @@ pub(super) fn last_result(
     address: Address,
     replicas: u32,
 ) -> Option<Option<MinimumProblem>> {
-    let LastOrderStatus::Ended(last) =
-        builder.last_order(address, Instant(0), |order| *order == Order::Require { replicas })
-    else {
+    let LastOrderStatus::Ended(last) = builder.last_order(address, builder.state.durability_ended_at, |order| {
+        *order == Order::Require { replicas }
+    }) else {
         return None;
     };
     match last.answer.as_ref()? {
         Ok(_) => Some(None),
-        Err(OrderFailure::Unsaved) => Some(Some(MinimumProblem::Unsaved)),
         Err(OrderFailure::Refused(_)) => Some(Some(MinimumProblem::Denied)),
         Err(_) => None,
     }

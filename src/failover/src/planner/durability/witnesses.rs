@@ -8,11 +8,9 @@ use std::sync::Arc;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, Durability, DurabilityCheck, DurationMs, InstanceInfo, Instant, ReplicationPosition};
 
-use super::restored;
 use crate::planner::adopt::primary_as_replica;
 use crate::planner::data::freshness::has_replicated;
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::returned_primary::InitialData;
 use crate::planner::{PlannerInput, PlannerState, SelectionPurpose};
 
 /// An instance that has left a PING unanswered for this long is no witness, whatever down-after is.
@@ -31,8 +29,8 @@ pub enum Unconfirmed {
     Unidentified,
     /// This instance has later writes.
     Behind(Address),
-    /// The nodes were restored, and this member does not rule out a failover since the backup.
-    Restored(Address),
+    /// The nodes were restored, and there may have been failovers since the backup.
+    Restored,
 }
 
 impl fmt::Display for Unconfirmed {
@@ -56,10 +54,7 @@ impl fmt::Display for Unconfirmed {
                 "waiting for the primary: a replica or sync tool without a known address may have confirmed writes",
             ),
             Self::Behind(address) => write!(f, "lacks writes that {address} may have confirmed"),
-            Self::Restored(address) => write!(
-                f,
-                "the nodes were restored, and {address} may have confirmed writes of a primary that the backup does not know"
-            ),
+            Self::Restored => f.write_str("may lack confirmed writes of a primary that the restored nodes do not know"),
         }
     }
 }
@@ -140,7 +135,9 @@ pub(super) fn witness(builder: &PlanBuilder<'_>, record: &Durability, address: A
     let is_replaced = has_replicated(&info) && earlier.is_none();
     // Until the first barrier, a former primary may have writes from before the switch even though it is no confirmer.
     let is_accounted_for = is_recorded && (record.required > 0 || record.confirmers.contains_key(&address));
-    let has_none = is_accounted_for || is_replaced || info.keys == 0;
+    // After two promotions in vain, a confirmer still has its writes, but no id that shows them.
+    let was_promoted = !is_replaced && info.fork_position().is_some();
+    let has_none = is_accounted_for && !was_promoted || is_replaced || info.keys == 0;
     let progress = in_stream(record, info.fork_position())
         .map(Progress::Present)
         .or(earlier.map(|progress| if is_flushed(&info) { Progress::Nothing } else { progress }))
@@ -171,9 +168,44 @@ fn earlier_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<s
     place.or(is_last.then_some(histories.len()))
 }
 
-/// Whether a stream is the recorded primary's, or an earlier one.
-pub(super) fn is_recorded_stream(builder: &PlanBuilder<'_>, record: &Durability, replid: &Arc<str>) -> bool {
-    record.stream.as_ref() == Some(replid) || earlier_stream(builder, record, replid).is_some()
+/// Returns how far an instance has got in the group's history, if its data shows that.
+pub(super) fn progress_in_history(
+    builder: &PlanBuilder<'_>,
+    record: &Durability,
+    info: &InstanceInfo,
+) -> Option<Progress> {
+    let place = |at: ReplicationPosition| {
+        if Some(&at.replid) == record.stream.as_ref() {
+            return Some(Progress::Present(at.offset));
+        }
+        let (stream, offset) = (earlier_stream(builder, record, &at.replid)?, at.offset);
+        Some(Progress::Earlier { stream, offset })
+    };
+    let own = info.position().filter(|_| !is_flushed(info))?;
+    let parent = info.fork_position();
+    // A repointed replica shows the new id at once, but below the fork its offset belongs to the parent's stream.
+    let mut forks = builder
+        .group
+        .switches
+        .iter()
+        .rev()
+        .filter_map(|switch| switch.fork.as_ref());
+    let fork = forks.find(|fork| parent.as_ref().is_some_and(|parent| parent.replid == fork.replid));
+    let below_fork = fork
+        .filter(|fork| own.offset < fork.first)
+        .map(|fork| ReplicationPosition {
+            offset: own.offset,
+            ..fork.position()
+        });
+    // The primary draws a new id when it saves its start fence, and may fail before that is on record. Offsets continue.
+    let continued = parent.map(|parent| ReplicationPosition {
+        offset: own.offset,
+        ..parent
+    });
+    below_fork
+        .and_then(place)
+        .or_else(|| place(own))
+        .or_else(|| place(continued?))
 }
 
 /// Returns the instances whose acknowledgements may count for the primary: the confirmers, and any other replica that answers.
@@ -190,9 +222,6 @@ pub(super) fn possible_confirmers(builder: &PlanBuilder<'_>, record: &Durability
             .is_some_and(|last| last.from == **address);
         may_have_writes && (member.quarantine.is_none() || record.required == 0 && is_former_primary)
     });
-    // A restarted primary can have replicas before its process is recorded, so add those that it lists.
-    let primary = answer(builder, builder.group.primary).filter(|info| record.process.as_ref() != Some(&info.run_id));
-    let listed = primary.iter().flat_map(|info| &info.replicas).map(|line| line.address);
     let is_counted =
         |address: &&Address| !defects::is_on(Mutation::AbsentConfirmerIgnored) || answer(builder, **address).is_some();
     record
@@ -201,14 +230,14 @@ pub(super) fn possible_confirmers(builder: &PlanBuilder<'_>, record: &Durability
         .filter(is_counted)
         .chain(others.map(|(address, _)| address))
         .copied()
-        .chain(listed.filter(|_| !defects::is_on(Mutation::ConfirmerNotRecorded)))
         .collect()
 }
 
-/// Returns the INFO of a recorded primary that answers as a replica, and so takes no writes. One that has fallen silent may be a master
+/// Whether the recorded primary's process answers as a replica, and so takes no writes. One that has fallen silent may be a master
 /// again: its last INFO can be from a switchover that was rolled back.
-fn demoted_primary(builder: &PlanBuilder<'_>) -> Option<Arc<InstanceInfo>> {
-    primary_as_replica(builder).filter(|info| !info.loading && builder.accepts_commands(builder.group.primary))
+fn has_stepped_down(builder: &PlanBuilder<'_>, record: &Durability) -> bool {
+    let info = primary_as_replica(builder).filter(|_| builder.accepts_commands(builder.group.primary));
+    info.is_some_and(|info| !info.loading && record.process.as_ref() == Some(&info.run_id))
 }
 
 /// Returns what a failover for this purpose has to show.
@@ -217,15 +246,10 @@ pub(crate) fn check_for(builder: &PlanBuilder<'_>, purpose: SelectionPurpose) ->
         _ if !builder.group.manages_minimum() => DurabilityCheck::default(),
         // An operator who gives up a region accepts the loss of what only that region has.
         _ if builder.input.is_taken_over() => DurabilityCheck::Waived,
-        SelectionPurpose::Outage if demoted_primary(builder).is_some_and(|info| info.keys == 0) => {
-            DurabilityCheck::Surviving
-        }
-        SelectionPurpose::Outage | SelectionPurpose::Forced => DurabilityCheck::All,
-        // A restarted primary that shows no position may still have every write, so the full check applies.
-        SelectionPurpose::Returned { .. } | SelectionPurpose::Emptied => match &builder.state.suspect_primary {
-            Some(suspect) if suspect.began_with == InitialData::Unknown => DurabilityCheck::All,
-            _ => DurabilityCheck::Surviving,
-        },
+        SelectionPurpose::Outage
+        | SelectionPurpose::Forced
+        | SelectionPurpose::Returned { .. }
+        | SelectionPurpose::Emptied => DurabilityCheck::All,
         // In a switchover the healthy primary has every write, and waits for the candidate to catch up.
         SelectionPurpose::Standby
         | SelectionPurpose::Planned
@@ -236,57 +260,36 @@ pub(crate) fn check_for(builder: &PlanBuilder<'_>, purpose: SelectionPurpose) ->
 }
 
 /// Checks that the promotion of `candidate` loses no confirmed write.
-pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate: Address) -> Result<(), Unconfirmed> {
-    let Some(record) = builder
-        .group
-        .active_durability()
-        .filter(|_| check != DurabilityCheck::Waived)
-    else {
+pub(crate) fn check(builder: &PlanBuilder<'_>, candidate: Address) -> Result<(), Unconfirmed> {
+    let Some(record) = builder.group.active_durability() else {
         return Ok(());
     };
-    if let Some(member) = restored::doubted_by(builder) {
-        return Err(Unconfirmed::Restored(member));
+    if builder.group.unproven {
+        return Err(Unconfirmed::Restored);
     }
     let own = witness(builder, record, candidate)
         .and_then(|witness| witness.progress)
         .unwrap_or_default();
-    let own_unseen = unseen_position(builder, record, candidate);
-    let has_more_unseen = |address| {
-        let is_covered = |its: &ReplicationPosition| {
-            own_unseen
-                .as_ref()
-                .is_some_and(|own| own.replid == its.replid && own.offset >= its.offset)
-        };
-        let present = answer(builder, address).and_then(|info| info.position());
-        unseen_position(builder, record, address).is_some_and(|its| !is_covered(&its))
-            && !present.is_some_and(|its| is_covered(&its))
-    };
     let (mut absent, mut restarted, mut ahead, mut undated) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for address in possible_confirmers(builder, record) {
         match witness(builder, record, address) {
             None => absent.push(address),
             Some(Witness { progress: None, .. }) => undated.push(address),
-            Some(Witness { progress, .. })
-                if (progress > Some(own) || has_more_of_its_stream(builder, address, candidate))
-                    && !defects::is_on(Mutation::LaggingCandidate) =>
-            {
+            Some(Witness { progress, .. }) if progress > Some(own) && !defects::is_on(Mutation::LaggingCandidate) => {
                 ahead.push((progress, address))
             }
-            Some(_) if has_more_unseen(address) => undated.push(address),
             Some(Witness { before_resync, .. }) if before_resync > own && address != candidate => undated.push(address),
             Some(Witness { vouches: false, .. }) => restarted.push(address),
             Some(_) => {}
         }
     }
     let unknown = absent.len() + undated.len() + record.unidentified as usize;
-    let is_fenced = demoted_primary(builder).is_some() || defects::is_on(Mutation::LonePrimaryReplaced);
+    let is_fenced = has_stepped_down(builder, record) || defects::is_on(Mutation::LonePrimaryReplaced);
     let required = record.required.max(is_fenced.into()) as usize;
-    // Waiting cannot recover writes that both the primary and a restarted replica have lost.
-    let has_all_left = check == DurabilityCheck::Surviving && unknown + ahead.len() == 0;
-    if unknown + ahead.len() + restarted.len() < required || has_all_left {
+    if unknown + ahead.len() + restarted.len() < required {
         return Ok(());
     }
-    Err(if required == 0 && check == DurabilityCheck::All {
+    Err(if required == 0 {
         Unconfirmed::Unprotected
     } else if !absent.is_empty() && unknown + restarted.len() >= required {
         Unconfirmed::Absent(absent)
@@ -299,65 +302,6 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, check: DurabilityCheck, candidate
             .next()
             .map_or(Unconfirmed::Unidentified, |address| Unconfirmed::Restarted(*address))
     })
-}
-
-/// Whether an instance has more of the candidate's stream. That also covers the stream of a restarted primary, which confirms writes
-/// before its process is on record.
-fn has_more_of_its_stream(builder: &PlanBuilder<'_>, address: Address, candidate: Address) -> bool {
-    let position = |address| answer(builder, address).filter(|info| !is_flushed(info))?.position();
-    let both = position(address).zip(position(candidate));
-    both.is_some_and(|(its, own)| its.replid == own.replid && its.offset > own.offset)
-}
-
-/// Returns the position of a replica with data from a process of the primary that no node saw, and that has ended.
-pub(crate) fn unseen_position(
-    builder: &PlanBuilder<'_>,
-    record: &Durability,
-    address: Address,
-) -> Option<ReplicationPosition> {
-    let info = answer(builder, address).filter(|info| info.keys > 0)?;
-    let is_confirmer = record.confirmers.get(&address).and_then(Option::as_ref) == Some(&info.run_id);
-    // A confirmer that an aborted failover has promoted has that data up to its fork.
-    let position = if has_replicated(&info) {
-        info.position()
-    } else {
-        info.fork_position().filter(|_| is_confirmer)
-    };
-    let primary = answer(builder, builder.group.primary).and_then(|primary| primary.position());
-    position.filter(|at| {
-        !is_recorded_stream(builder, record, &at.replid) && primary.is_none_or(|primary| primary.replid != at.replid)
-    })
-}
-
-/// Whether an instance has writes of the recorded primary, including all that it has confirmed.
-pub(crate) fn has_confirmed_writes(builder: &PlanBuilder<'_>, record: &Durability, address: Address) -> bool {
-    witness(builder, record, address).is_some_and(|its| its.vouches && its.progress > Some(Progress::Present(0)))
-}
-
-/// Whether a replica may still have writes that it may have confirmed to a process of the primary other than this one.
-pub(crate) fn outlives(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> bool {
-    let record = builder
-        .group
-        .active_durability()
-        .filter(|record| record.process.as_ref() != Some(&primary.run_id));
-    record.is_some_and(|record| {
-        let mut confirmers = record.confirmers.keys();
-        confirmers.any(|address| has_confirmed_writes(builder, record, *address))
-            || check(builder, DurabilityCheck::Surviving, builder.group.primary).is_err()
-    })
-}
-
-/// Whether a master that others have made the primary may be named to clients. It may be a former primary, to which a restarted one has
-/// returned by an outdated configuration file.
-pub(crate) fn may_adopt(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> bool {
-    match builder.group.active_durability() {
-        None => true,
-        Some(_) if builder.group.unproven => restored::present_primary(builder) == Some(address),
-        Some(record) => {
-            in_stream(record, info.fork_position()).is_some()
-                || check(builder, DurabilityCheck::Surviving, address).is_ok()
-        }
-    }
 }
 
 /// Returns the confirmers that a failover would wait for, if the primary failed now. Empty if enough of the others can show

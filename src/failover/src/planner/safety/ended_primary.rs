@@ -12,7 +12,6 @@ use cfgserver_model::{Address, DurationMs, GroupConfig, InstanceInfo, Instant, V
 use crate::planner::candidates::selection::{SelectionPurpose, select};
 use crate::planner::data::freshness::has_replicated;
 use crate::planner::data::{DataGrade, ObservedReplica, age, grade_data};
-use crate::planner::durability::fencing;
 use crate::planner::durability::witnesses::answer;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::stages::no_failover::{self, FRESH_INFO_MS};
@@ -110,10 +109,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
             builder.wake_by(builder.now.plus(POLL_MS));
             false
         }
-        Some(Doubt::NoCompleteReplica) => {
-            fencing::guard_waiting_replicas(builder);
-            false
-        }
+        Some(Doubt::NoCompleteReplica) => false,
         None => {
             builder.open_links_early();
             if has_recent_info(builder, due) {

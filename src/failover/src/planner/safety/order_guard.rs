@@ -13,7 +13,7 @@ use crate::planner::repair::was_disconnected;
 use crate::planner::safety::identity;
 use crate::planner::safety::sync_source::has_lost_data;
 use crate::planner::same_process::is_primary_itself;
-use crate::planner::{FleetLookup, Order};
+use crate::planner::{FleetLookup, Order, ResumedRole};
 
 /// The input of the check right before an order is written.
 #[derive(Clone, Copy)]
@@ -78,7 +78,8 @@ pub fn is_order_still_valid(
         | Order::TakeBack
         | Order::Disconnect
         | Order::Require { .. }
-        | Order::CloseClients => true,
+        | Order::CloseClients
+        | Order::SaveFence(_) => true,
     }
 }
 
@@ -101,6 +102,26 @@ fn is_stranger(
         .map_or(&DataDir::Unknown, |seen| seen.dir_of(info));
     let member = group.members.get(&address);
     member.is_some_and(|member| identity::identify(group, read.fleet, (address, member), info, dir).is_unrelated())
+}
+
+/// Whether a member has the role to which it would return after saving its start fence, and may have it.
+fn has_role(group: &Group, address: Address, info: &InstanceInfo, role: &ResumedRole) -> bool {
+    let Some(record) = group
+        .active_durability()
+        .filter(|record| record.configured.contains(&address))
+    else {
+        return false;
+    };
+    match role {
+        ResumedRole::Primary => {
+            address == group.primary && info.role == Role::Primary && record.process.as_ref() == Some(&info.run_id)
+        }
+        ResumedRole::Replica { primary, .. } => {
+            let is_attached = info.role == Role::Replica && !info.has_stepped_down();
+            is_attached && *primary == group.primary && group.may_attach(address)
+        }
+        ResumedRole::Disconnected => info.has_stepped_down(),
+    }
 }
 
 /// Returns the rule that an order would break, as text; `None` if the order is allowed.
@@ -150,8 +171,19 @@ pub(crate) fn broken_rule(
                 .then_some("only a replica that is to follow a bridge waits for it")
         }
         Order::Disconnect => {
-            let is_allowed = group.manages_minimum() && address != group.primary && member.quarantine.is_none();
-            (!is_allowed).then_some("only replicas that can confirm writes are disconnected")
+            let is_allowed = group.active_durability().is_some_and(|record| {
+                if address == group.primary {
+                    record.process.as_ref() != Some(run_id) && group.failover.is_none()
+                } else {
+                    member.quarantine.is_none()
+                }
+            });
+            (!is_allowed).then_some("only replicas that can confirm writes, and a restarted primary, are disconnected")
+        }
+        Order::SaveFence(role) => {
+            let is_at_rest = group.failover.is_none() && member.quarantine.is_none();
+            let is_allowed = is_at_rest && info.is_some_and(|info| has_role(group, address, info, role));
+            (!is_allowed).then_some("saving a start fence changes no role")
         }
         Order::CloseClients => (address == group.primary || member.quarantine.is_some())
             .then_some("only the clients of a former primary are disconnected"),
@@ -168,7 +200,7 @@ pub(crate) fn broken_rule(
         Order::Pause { .. } if address != group.primary => Some("writes are paused on the primary only"),
         Order::Pause { .. } if promoting.is_none() => Some("writes are paused before a promotion only"),
         Order::Pause { .. } | Order::Unpause => None,
-        Order::StepDown { to, .. } | Order::Yield { to, .. } => {
+        Order::StepDown { to } | Order::Yield { to, .. } => {
             let coordinated = promoting.filter(|open| open.kind == FailoverKind::Coordinated);
             let wanted = |open: &Failover| {
                 let candidate = open.candidate == *to && address != *to;

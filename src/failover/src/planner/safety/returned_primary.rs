@@ -3,19 +3,18 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, AofState, DurabilityCheck, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member,
+    Address, AofState, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member,
     ReplicationPosition, Role, RunId, Sighting, StaleReason, UnmanagedReason,
 };
 
 use crate::planner::candidates::selection::{SelectionPurpose, select};
 use crate::planner::data::freshness::{self, SHORT_GAP_MS};
 use crate::planner::data::{ObservedReplica, age, missing_keys, waiting};
-use crate::planner::durability::{fencing, restored, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data, record_resync};
 use crate::planner::safety::identity::{of_group_lineage, related, same_replid};
 use crate::planner::stages::no_failover;
-use crate::planner::{Ineligible, PlannerInput, PlannerState, Unconfirmed, host_names, maintenance};
+use crate::planner::{Ineligible, PlannerInput, PlannerState, host_names, maintenance};
 
 /// How long to wait for fresh INFO of the replicas.
 const FRESH_WITHIN_MS: DurationMs = 500;
@@ -169,15 +168,6 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     );
     let Some((candidate, run_id)) = selection.chosen else {
         no_failover::wake_for_failed_candidates(builder);
-        // A primary that may yet be replaced must get no write confirmed.
-        let is_restarted = builder
-            .state
-            .suspect_primary
-            .as_ref()
-            .is_some_and(|suspect| suspect.is_restarted);
-        if builder.group.manages_minimum() && (is_suspected(builder) || is_restarted && is_undecided(builder)) {
-            fencing::disconnect_all(builder);
-        }
         return false;
     };
     match record_resync(builder, candidate) {
@@ -207,9 +197,7 @@ pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
             .replicas()
             .filter(|(_, member)| member.synced && member.quarantine.is_none())
     };
-    // With `confirming-replicas`, a failover that is proven necessary may be waiting for another replica.
-    let is_waiting = group.manages_minimum() && is_suspected(builder);
-    if is_waiting || copies().any(|(address, member)| is_back(builder, *address, member, returned)) {
+    if copies().any(|(address, member)| is_back(builder, *address, member, returned)) {
         return true;
     }
     let waits =
@@ -251,14 +239,9 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
     let info = builder.info(address);
     let may_have_more = info.is_none() || had_more(builder, address, member);
     if !builder.is_connected(address) {
-        // A member that left earlier may still have confirmed writes, which an emptied primary lacks. Even without persistence, it
-        // keeps the file of its last full resync, and a queue that was empty in its last INFO may have filled since.
-        let is_emptied = |suspect: &SuspectPrimary| suspect.began_with.is_empty();
-        let may_have_confirmed =
-            builder.group.manages_minimum() && builder.state.suspect_primary.as_ref().is_some_and(is_emptied);
         let was_lost = builder.state.was_lost_with_primary(builder.input, address, since)
             && !waiting::is_gone_with_its_data(builder, address);
-        return may_have_more && was_lost || may_have_confirmed;
+        return may_have_more && was_lost;
     }
     info.is_none_or(|(info, at)| {
         // A replica that has just reconnected is Up only after its next reply, so keep waiting for it.
@@ -280,10 +263,8 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, rival: ObservedReplica<'_>) -> Re
         .zip(builder.state.suspect_primary.as_ref());
     match primary {
         _ if !rival.member.synced => Err(Ineligible::NeverInSync),
-        // A cache is better off empty, but with `confirming-replicas` that file may be the last copy of confirmed writes.
-        _ if !builder.group.manages_minimum() && freshness::loaded_stale_sync_file(builder, rival) => {
-            Err(Ineligible::StaleSyncFile)
-        }
+        // A cache is better off empty.
+        _ if freshness::loaded_stale_sync_file(builder, rival) => Err(Ineligible::StaleSyncFile),
         Some(((primary, _), returned)) if has_more(builder, rival, &primary, returned) => Ok(()),
         _ => Err(Ineligible::NotAhead),
     }
@@ -300,21 +281,6 @@ fn has_unseen_id(builder: &PlanBuilder<'_>, ObservedReplica { address, member, i
         .map(|at| at.minus(age::ROUNDING_MS));
     let is_linked_since = info.primary == Some(group.primary) && (info.primary_link_up || linked_at > started_at);
     is_linked_since && !of_group_lineage(group, member, info) && !group.shares_history_with(info)
-}
-
-/// Whether files that show no position may lack a replica's writes. A snapshot can be of any age. An append-only file survives the crash
-/// of a process whole, so it is doubted only if keys are missing.
-fn may_be_outdated(primary: &InstanceInfo, replica: &InstanceInfo) -> bool {
-    primary.aof != AofState::InUse || replica.lasting_keys() > primary.lasting_keys()
-}
-
-/// Whether a replica has synced with the suspect primary, which may have had writes confirmed since.
-fn was_copied(builder: &PlanBuilder<'_>) -> bool {
-    let mut seen = builder
-        .group
-        .replicas()
-        .filter_map(|(address, _)| builder.info(*address));
-    seen.any(|(info, _)| is_fully_synced_replica(builder, &info))
 }
 
 /// Returns the offset that a former primary's files are taken to reach, if they show none and the restarted primary persists nothing.
@@ -351,40 +317,9 @@ fn has_more(
     if copies_it || replica.keys == 0 || replica.loading || source.is_some_and(|source| source.promoted) {
         return false;
     }
-    if let Some(record) = group.active_durability() {
-        // Keep the recorded process: only it has all the writes that were confirmed since it took over.
-        if record.process.as_ref() == Some(&primary.run_id) || restored::has_succeeded(builder, primary, replica) {
-            return false;
-        }
-        // If the replica that is furthest ahead is empty, this rival's keys were deleted later, unless they are from a later process.
-        if let Err(Unconfirmed::Behind(ahead)) = witnesses::check(builder, DurabilityCheck::Surviving, rival.address)
-            && builder.info(ahead).is_some_and(|(info, _)| info.keys == 0)
-            && witnesses::unseen_position(builder, record, rival.address).is_none()
-        {
-            return false;
-        }
-        // If the primary's files show no position, prefer a replica that is proven to have every confirmed write.
-        let is_proven = || witnesses::check(builder, DurabilityCheck::All, rival.address).is_ok();
-        if !matches!(returned.began_with, InitialData::Until(1..)) && is_proven() {
-            return true;
-        }
-        // Without that proof the replica is not promoted, but it must not be overwritten from files that are probably older.
-        if returned.began_with == InitialData::Unknown
-            && record.required > 0
-            && may_be_outdated(primary, replica)
-            && !was_copied(builder)
-            && witnesses::has_confirmed_writes(builder, record, rival.address)
-            && !freshness::lags_too_far(builder, rival)
-        {
-            return true;
-        }
-    }
     // Do not replace a primary that is serving clients with stale data.
     let is_stale = || freshness::lags_too_far(builder, rival);
-    // Without a replica it has no confirmed write, however long it serves, and attaching the replicas would erase theirs.
-    let has_none_confirmed = group.manages_minimum() && primary.replicas.is_empty();
-    let is_replaceable =
-        || returned.is_emptied || has_none_confirmed || builder.now <= returned.replaceable_until && !is_stale();
+    let is_replaceable = || returned.is_emptied || builder.now <= returned.replaceable_until && !is_stale();
     let in_file = kept_by_predecessor(builder, rival, returned);
     let end = match returned.began_with {
         InitialData::AtMost(loaded) => {
@@ -393,9 +328,7 @@ fn has_more(
             return has_more_keys && is_replaceable() && kept_its_data(builder, rival);
         }
         InitialData::Blank => {
-            // With `confirming-replicas` the leader itself disconnects the replicas, which soon marks their data as old.
-            let is_recent = member.old.is_none() || has_none_confirmed && member.old != Some(StaleReason::Restarted);
-            let was_in_sync = replica.role == Role::Replica && is_recent && !member.was_restarted(replica);
+            let was_in_sync = replica.role == Role::Replica && member.old.is_none() && !member.was_restarted(replica);
             let was_in_sync = was_in_sync && !missing_keys::are_deleted_later(builder, replica);
             return is_replaceable() && was_in_sync && replica.has_lasting_keys() && kept_its_data(builder, rival);
         }

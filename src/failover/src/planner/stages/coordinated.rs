@@ -207,9 +207,12 @@ fn step_down(
     info: &InstanceInfo,
 ) -> PromotionGate {
     let primary = failover.old_primary;
-    let is_step = |order: &Order| !matches!(order, Order::Require { .. });
+    let is_step = |order: &Order| !matches!(order, Order::Require { .. } | Order::SaveFence(_));
     let (order, answer) = match builder.last_order(primary, attempt.entered_at, is_step) {
-        LastOrderStatus::None if fencing::before_stepping_down(builder, failover, attempt.entered_at, info) => {
+        LastOrderStatus::None
+            if fencing::before_stepping_down(builder, failover)
+                || builder.order_in_flight(primary) && builder.group.manages_minimum() =>
+        {
             return PromotionGate::Wait;
         }
         LastOrderStatus::None if wait_for_catch_up(builder, failover, attempt) => {
@@ -327,8 +330,7 @@ fn pause_and_step_down(
                 if let Some(why) = unfit_at_end(builder, failover, run_id) {
                     return PromotionGate::Abort(why);
                 }
-                let (to, saves) = (failover.candidate, builder.group.manages_minimum());
-                builder.order(primary, run_id, Order::StepDown { to, saves });
+                builder.order(primary, run_id, Order::StepDown { to: failover.candidate });
                 PromotionGate::Wait
             }
             waits => waits,

@@ -3,13 +3,14 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    AbortedFailover, Address, DurationMs, FailoverAbortReason, FailoverKind, Instant, Role, RunId, UnmanagedReason,
+    AbortedFailover, Address, DurabilityCheck, DurationMs, FailoverAbortReason, FailoverKind, Instant, Role, RunId,
+    UnmanagedReason,
 };
 use cfgserver_state::Command;
 
 use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
 use crate::planner::data::age;
-use crate::planner::durability::{fencing, upkeep, witnesses};
+use crate::planner::durability::{fencing, recovery, restored, start_fence, upkeep, witnesses};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returning_link::awaits_primary_until;
 use crate::planner::safety::{brake, ended_primary, returned_primary};
@@ -39,7 +40,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     proven::plan(builder);
     same_process::plan(builder);
     first_primary::plan(builder);
-    if builder.has_proposal() {
+    if builder.has_proposal() || recovery::plan(builder) {
         return;
     }
     match builder.group.config.unmanaged_reason(builder.input.times.wall) {
@@ -84,6 +85,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     bridges::plan(builder);
     keepers::plan(builder);
+    start_fence::save_next(builder);
     repair::plan(builder);
     upkeep::plan(builder);
 }
@@ -134,6 +136,13 @@ pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> 
 /// Handles a primary that is down: opens a failover, or commits the outage with the reason why each
 /// replica is ineligible.
 pub(crate) fn outage(builder: &mut PlanBuilder<'_>) {
+    if restored::is_unproven(builder) && !builder.input.is_taken_over() {
+        record_members::plan(builder);
+        if !builder.has_proposal() {
+            announce_outage(builder, &Selection::default());
+        }
+        return;
+    }
     // Reinstating keeps the address, so it needs neither the brake on flapping nor a replica selection.
     if let Some((candidate, run_id)) = reinstate::primary_stuck_in_failover(builder) {
         return open(builder, FailoverKind::Automatic, candidate, run_id);
@@ -203,17 +212,21 @@ pub(crate) fn outage(builder: &mut PlanBuilder<'_>) {
     if same_process::primary_elsewhere(builder) {
         return;
     }
-    fencing::guard_waiting_replicas(builder);
+    wait_for_candidate(builder, &selection);
+}
+
+/// Commits an outage that has no candidate yet, and passes leadership to a node that has one.
+pub(crate) fn wait_for_candidate(builder: &mut PlanBuilder<'_>, selection: &Selection) {
     wake_for_failed_candidates(builder);
     if let Some((_, Some(until))) = selection.wait() {
         builder.wake_by(builder.now.plus(until.0.saturating_sub(builder.input.times.log.0)));
     }
     // Commit the outage before any leadership transfer: only then do other nodes report their candidates.
-    announce_outage(builder, &selection);
+    announce_outage(builder, selection);
     if builder.has_proposal() {
         return;
     }
-    match leader_handover::node_with_candidates(builder, &selection) {
+    match leader_handover::node_with_candidates(builder, selection) {
         leader_handover::Handover::Node(node) => builder.act(Action::HandOver(node)),
         leader_handover::Handover::NotBefore(at) => builder.wake_by(at),
         leader_handover::Handover::None => {}
@@ -237,14 +250,19 @@ fn find_present_primary(builder: &mut PlanBuilder<'_>) {
 
 /// Opens a failover to this process.
 pub(crate) fn open(builder: &mut PlanBuilder<'_>, kind: FailoverKind, candidate: Address, run_id: RunId) {
+    let check = witnesses::check_for(builder, SelectionPurpose::Outage);
+    open_with_check(builder, kind, (candidate, run_id), check);
+}
+
+pub(crate) fn open_with_check(
+    builder: &mut PlanBuilder<'_>,
+    kind: FailoverKind,
+    (candidate, run_id): (Address, RunId),
+    check: DurabilityCheck,
+) {
     let (group, on) = builder.target();
-    let purpose = if kind == FailoverKind::Emptied {
-        SelectionPurpose::Emptied
-    } else {
-        SelectionPurpose::Outage
-    };
     builder.propose(Command::OpenFailover {
-        check: witnesses::check_for(builder, purpose),
+        check,
         gap_ms: age::accepted_gap_ms(builder, candidate),
         group,
         on,

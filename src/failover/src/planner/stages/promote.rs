@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, DurationMs, Failover, FailoverAbortReason, FailoverKind, InstanceInfo, Instant, Role, Verdict,
+    Address, DurabilityCheck, DurationMs, Failover, FailoverAbortReason, FailoverKind, InstanceInfo, Instant, Role,
+    Verdict,
 };
 use cfgserver_state::{Command, SwitchProof};
 pub(crate) use fence::PAUSE_MS;
@@ -154,7 +155,9 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
 /// Returns since when the candidate is Down. A primary that is being reinstated does not count: it
 /// is reachable, and Down only for its role.
 fn down_since(builder: &PlanBuilder<'_>, failover: &Failover) -> Option<Instant> {
-    let reinstated = failover.candidate == failover.old_primary && builder.is_connected(failover.candidate);
+    // The order to promote closes the probe's connection, perhaps before its own reply has arrived.
+    let is_reachable = builder.is_connected(failover.candidate) || builder.order_in_flight(failover.candidate);
+    let reinstated = failover.candidate == failover.old_primary && is_reachable;
     match builder.sighting(failover.candidate)?.verdict {
         Verdict::Down { since } if !reinstated => Some(since),
         _ => None,
@@ -326,7 +329,9 @@ fn out_of_reach(builder: &mut PlanBuilder<'_>, failover: &Failover, why: Arc<str
 /// Whether the failover may be cancelled. *No way back* allows that only when the primary is back and this leader knows
 /// that the order was never sent.
 fn may_cancel(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
-    let cancellable = attempt.mine && !attempt.promote_sent && failover.kind == FailoverKind::Automatic;
+    // The process of a primary that is being recovered is on record by now, but it is not the one that failed.
+    let is_outage = failover.kind == FailoverKind::Automatic && failover.check != DurabilityCheck::Recovery;
+    let cancellable = attempt.mine && !attempt.promote_sent && is_outage;
     let agreed_down = builder.input.tally.down >= builder.group.config.quorum;
     if !cancellable || agreed_down || !builder.sees_up(failover.old_primary) || builder.input.primary_is_gone() {
         return false;

@@ -11,7 +11,7 @@ use cfgserver_model::{
 use cfgserver_state::Command;
 
 use crate::planner::candidates::release::needs_upgrade;
-use crate::planner::durability::{fencing, upkeep};
+use crate::planner::durability::{fencing, recovery, upkeep};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity::same_replid;
 use crate::planner::safety::sync_source::has_keys_alone;
@@ -362,6 +362,7 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
     let down_again = builder.input.outage_agreed()
         || has_ended
         || is_demoted
+        || recovery::is_due(builder)
         || builder.state.emptied_at().is_some()
         || returned_primary::is_suspected(builder);
     let out_of_time = builder.now >= deadline || builder.group.config.mode == GroupMode::Observe;

@@ -26,5 +26,6 @@ pub(super) fn order_point(order: &Order) -> &'static str {
         Order::TakeBack => "take-back",
         Order::Disconnect => "disconnect",
         Order::Require { .. } => "require",
+        Order::SaveFence(_) => "save-fence",
     }
 }

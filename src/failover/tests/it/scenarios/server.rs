@@ -277,7 +277,9 @@ impl Server {
             Order::Pause { ms } => self.paused_until = now + ms,
             Order::Unpause => self.paused_until = 0,
             Order::CloseClients => {}
-            Order::Disconnect | Order::Require { .. } => panic!("scenarios have no confirming-replicas"),
+            Order::Disconnect | Order::Require { .. } | Order::SaveFence(_) => {
+                panic!("scenarios have no confirming-replicas")
+            }
             Order::Hold | Order::StepDown { .. } => self.become_replica(NOWHERE, now),
             Order::Yield { to, ms, .. } => {
                 self.paused_until = now + ms;
@@ -375,6 +377,7 @@ impl Server {
             aof_write_failed: false,
             needs_replicas: false,
             write_minimum: WriteMinimum::NotRead,
+            saving: None,
             acking_replicas: AckingReplicas::default(),
             module_blocks_atomic_migration: false,
             failing_over: (!self.version.starts_with('5')).then_some(self.failing_over.is_some()),

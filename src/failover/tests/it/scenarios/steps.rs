@@ -296,6 +296,7 @@ fn start(cluster: &mut FakeCluster, name: &str, instance: &str, options: &[&str]
         ips: vec![own.ip],
         saved_ms: option("saved"),
         waited_ms: option("waited").unwrap_or_default(),
+        ended: None,
     };
     let (group, now) = (cluster.group(name), cluster.instant());
     cluster.refresh_info(&group);

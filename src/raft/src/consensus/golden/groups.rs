@@ -38,6 +38,8 @@ pub(super) fn durability() -> Durability {
         unidentified: 1,
         configured: BTreeSet::from([v4(2)]),
         problem: Some(MinimumProblem::Unsaved),
+        fences: BTreeMap::new(),
+        covered: BTreeSet::new(),
     }
 }
 

@@ -155,5 +155,6 @@ pub(super) fn lost_writes() -> LostWrites {
         kept: None,
         switch: Some(70),
         run_id: None,
+        confirmed: None,
     }
 }

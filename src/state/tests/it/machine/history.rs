@@ -270,6 +270,7 @@ fn what_two_instances_lose_with_one_switch_is_kept_for_both() {
             kept: None,
             switch: Some(switch),
             run_id: None,
+            confirmed: None,
         };
         world.done(Command::LoseWrites { group, lost });
     }

@@ -8,10 +8,7 @@ use crate::planner::state::{OrderLinkState, PlannerState};
 use crate::planner::testing::scene;
 
 const SOON: Instant = Instant(NOW.0 + 10);
-const STEP_DOWN: Order = Order::StepDown {
-    to: CANDIDATE,
-    saves: false,
-};
+const STEP_DOWN: Order = Order::StepDown { to: CANDIDATE };
 const PAUSE: Order = Order::Pause { ms: PAUSE_MS };
 const YIELD: Order = Order::Yield {
     to: CANDIDATE,

@@ -1,0 +1,198 @@
+//! The fault model of `confirming-replicas`, as the generator keeps it. It reads only the simulated world: processes, links, cuts, and
+//! whether a leader exists.
+
+use std::collections::BTreeSet;
+
+use super::Fault;
+use crate::event::Event;
+use crate::redis::{Index, Minimum, NOWHERE, Server};
+use crate::world::{Simulation, group_name};
+
+/// For how long all members must replicate from one primary, under a leader, until the group is whole again.
+pub(crate) const WHOLE_MS: u64 = 10_000;
+/// What an append-only file can lack after a power cut.
+const UNSYNCED_MS: u64 = 2_000;
+/// How old the last snapshot can be at a power cut.
+const UNSAVED_MS: u64 = 30_000;
+
+/// How a history relates to the fault model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// At most N instances restart until the group is whole again, and everything returns.
+    Inside,
+    /// N instances and a node of a whole group fail together, and never return.
+    ForGood,
+    /// Any number of restarts, and also restores, priority 0, rewritten or replaced files, and pauses of automatic failover.
+    Beyond,
+}
+
+impl Mode {
+    pub(crate) fn of(seed: u64) -> Self {
+        [Self::Inside, Self::ForGood, Self::Beyond][(seed % 3) as usize]
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Inside => "mode: inside the model",
+            Self::ForGood => "mode: failures for good",
+            Self::Beyond => "mode: beyond the model",
+        }
+    }
+}
+
+pub(crate) const PRIMARY_RESTARTS_INSIDE: &str = "inside the model: a primary restarts";
+
+/// What the generator has spent since the group was last whole.
+#[derive(Default)]
+pub(crate) struct Budget {
+    restarted: BTreeSet<Index>,
+    /// The setting at that time, or 0 if it has changed since.
+    allowed: u32,
+    /// Since when the group has looked whole, and with which setting.
+    whole_since: Option<(u64, u32)>,
+    /// The instances that never return.
+    pub(crate) lost: BTreeSet<Index>,
+    /// When they failed, until the primary has accepted a write again.
+    pub(crate) lost_at: Option<u64>,
+}
+
+impl Simulation {
+    fn setting(&self) -> u32 {
+        let state = self.core.log.state();
+        let group = state.group_named(group_name(0).as_str());
+        group.map_or(0, |group| group.config.confirming_replicas)
+    }
+
+    /// Renews the budget if the group has been whole for long enough.
+    pub(crate) fn look_at_budget(&mut self) {
+        let (now, setting) = (self.core.now, self.setting());
+        if self.budget.allowed != setting {
+            self.budget.allowed = 0;
+        }
+        let known = self.budget.whole_since.filter(|(_, known)| *known == setting);
+        self.budget.whole_since = self.looks_whole().then_some(known.unwrap_or((now, setting)));
+        if self
+            .budget
+            .whole_since
+            .is_some_and(|(since, _)| now - since >= WHOLE_MS)
+        {
+            if !self.budget.restarted.is_empty() && !self.core.quiet {
+                self.core.coverage.mark("the budget of restarts is renewed");
+            }
+            self.budget.restarted.clear();
+            self.budget.allowed = setting;
+        }
+    }
+
+    fn looks_whole(&self) -> bool {
+        let (fleet, net, now) = (&self.core.fleet, &self.core.net, self.core.now);
+        let is_led = self.core.log.led
+            && self
+                .core
+                .log
+                .leader
+                .is_some_and(|leader| net.in_contact(leader, leader));
+        let has_no_cut = net.cut.is_empty() && net.cut_to.is_empty() && net.cut_from.is_empty();
+        let is_member = |server: &Server| server.home == Some(0) && server.follows != Some(NOWHERE);
+        let members = Vec::from_iter((0..fleet.servers.len()).filter(|who| is_member(&fleet.servers[*who])));
+        let is_followed = |primary: &Index| {
+            let replicas = Vec::from_iter(fleet.streaming_from(*primary));
+            fleet.servers[*primary].serves(now) && members.iter().all(|who| who == primary || replicas.contains(who))
+        };
+        is_led && has_no_cut && members.iter().any(is_followed)
+    }
+
+    /// Whether the model lets an instance restart now. If not, it hangs instead.
+    pub(super) fn may_restart(&mut self, who: Index) -> bool {
+        if self.core.settings.mode == Mode::Beyond {
+            return true;
+        }
+        self.look_at_budget();
+        let budget = &mut self.budget;
+        if budget.restarted.contains(&who) || budget.restarted.len() < budget.allowed as usize {
+            budget.restarted.insert(who);
+            budget.whole_since = None;
+            if self.core.fleet.servers[who].is_primary() {
+                self.core.coverage.mark(PRIMARY_RESTARTS_INSIDE);
+            }
+            return true;
+        }
+        if !self.core.settings.gives_up_soon() {
+            self.hang(who);
+        }
+        false
+    }
+
+    /// An instance and a node lose power together. The files lack what was not synced.
+    pub(super) fn power_cut(&mut self, who: Index) {
+        if !self.core.fleet.servers[who].alive() || !self.may_restart(who) {
+            return;
+        }
+        let node = self.core.chance.within(1, self.core.net.nodes);
+        self.says(format!("{} and node {node} lose power", self.name(who)));
+        self.crash_node(node);
+        self.lose_power(who);
+        let ms = self.core.chance.within(500, 12_000);
+        self.core.after(ms, Event::Fault(Fault::HostUp { who }));
+    }
+
+    /// A host falls silent, without closing any connection.
+    fn lose_power(&mut self, who: Index) {
+        let server = &mut self.core.fleet.servers[who];
+        server.host_up = false;
+        let longest_ms = if server.appends { UNSYNCED_MS } else { UNSAVED_MS };
+        let lost_ms = if server.syncs_always() {
+            0
+        } else {
+            self.core.chance.within(0, longest_ms)
+        };
+        server.saved_until = Some(self.core.now - lost_ms);
+        self.streams();
+    }
+
+    /// As many hosts as the setting allows, and a node, fail and never return.
+    pub(super) fn fail_for_good(&mut self, primary: Index) {
+        self.look_at_budget();
+        if self.budget.allowed == 0 {
+            return self.core.after(1_000, Event::Fault(Fault::ForGood));
+        }
+        if self.core.chance.permille(800) {
+            self.budget.lost.insert(primary);
+        }
+        while self.budget.lost.len() < self.budget.allowed as usize {
+            let who = self.member_of(0);
+            self.budget.lost.insert(who);
+        }
+        for who in self.budget.lost.clone() {
+            self.says(format!("{} is lost for good", self.name(who)));
+            if self.core.chance.permille(500) {
+                self.lose_power(who)
+            } else {
+                self.core.fleet.stop(who, self.core.now)
+            }
+        }
+        let node = self.core.chance.within(1, self.core.net.nodes);
+        self.says(format!("node {node} is lost for good"));
+        self.end_node(node);
+        self.nodes[node as usize - 1].gone = true;
+        self.budget.lost_at = Some(self.core.now);
+        self.core.coverage.mark("fault: hosts are lost for good");
+    }
+
+    /// Somebody sends `CONFIG REWRITE`, which saves the real role.
+    pub(super) fn rewrite_file(&mut self, who: Index) {
+        self.says(format!("somebody rewrites the file of {}", self.name(who)));
+        if self.core.fleet.servers[who].alive() {
+            let server = &mut self.core.fleet.servers[who];
+            server.was_rewritten_by_others = server.rewrite_config();
+        }
+    }
+
+    /// A tool puts a primary's configuration file back, and restarts the instance.
+    pub(super) fn replace_file(&mut self, who: Index) {
+        self.says(format!("the file of {} is replaced", self.name(who)));
+        let server = &mut self.core.fleet.servers[who];
+        (server.saved_follows, server.saved_minimum) = (None, Minimum::default());
+        self.crash_server(who, true);
+    }
+}
