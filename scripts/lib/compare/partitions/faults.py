@@ -1,7 +1,8 @@
 """The partition of a layout, and random faults.
 
-Nothing here pauses a primary, makes its file read-only, or restarts it with less data: `confirming-replicas` does not cover those."""
+They keep the fault model of `confirming-replicas`: at most N instances restart until the group has been whole for ten seconds."""
 
+import os
 import random
 import time
 from collections.abc import Collection
@@ -15,6 +16,9 @@ from stories.instance import Instance
 
 PARTITION_S = 20
 MOST_FAULTS_PER_ROUND = 4
+WHOLE_S = 10
+# What an append-only file lacks after a power cut.
+UNSYNCED_S = 0.8
 # Ranges of the pause after a fault: shorter than down-after, within a failover, and long enough for a whole failover.
 PAUSES_S = ((0.0, 2.0), (2.0, 8.0), (8.0, 14.0))
 
@@ -28,6 +32,8 @@ class Faults:
         # Only these are restarted, so that a server that exits on its own fails the run.
         self.killed_instances: list[Instance] = []
         self.killed_nodes: list[int] = []
+        self.restarted: set[int] = set()
+        """The ports of the instances that were killed since the group was last whole."""
 
     def partition(self, side: Collection[int]) -> None:
         leader = self._leader()
@@ -44,15 +50,59 @@ class Faults:
         self.deployment.note("healed the network")
 
     def kill_instance(self, instance: Instance) -> None:
-        if instance.is_up():
-            if instance.is_primary():
-                self.deployment.expect(f"redis {instance.port} has a complete AOF", lambda: has_complete_aof(instance))
+        if self._may_kill(instance):
             instance.kill()
             self.killed_instances.append(instance)
             self._injected(f"killed redis {instance.port}")
 
+    def restart_at_once(self, instance: Instance) -> None:
+        """Kills an instance under a service manager."""
+        if self._may_kill(instance):
+            instance.kill()
+            instance.start()
+            self._injected(f"killed and restarted redis {instance.port}")
+
+    def cut_power(self, instance: Instance) -> None:
+        """Silences an instance's host, kills the instance and the node there, and takes the last moment from its append-only file."""
+        if not self._may_kill(instance):
+            return
+        sizes = {file: file.stat().st_size for file in instance.folder.glob("appendonlydir/*.incr.aof")}
+        self.deployment.sleep(UNSYNCED_S)
+        host = self.deployment.instances.index(instance) + 1
+        for other in self.network.hosts.keys() - {host}:
+            self.network.cut((host, other))
+        instance.kill()
+        self.killed_instances.append(instance)
+        for node, node_host in enumerate(self.deployment.run.layout.node_hosts):
+            if node_host == host and node not in self.killed_nodes:
+                self.plane.processes[node].kill()
+                self.killed_nodes.append(node)
+        for file, size in sizes.items():
+            if file.exists():
+                os.truncate(file, size)
+        self._injected(f"power cut: host {host}, with redis {instance.port}")
+
+    def await_whole_group(self) -> None:
+        """Waits until the group has recovered. If instances have restarted, also until it has stayed so for long enough to allow others."""
+        self.deployment.await_recovery()
+        since = time.monotonic()
+        while self.restarted and time.monotonic() - since < WHOLE_S:
+            self.deployment.sleep(0.5)
+            if not self.deployment.topology().is_healthy():
+                self.deployment.await_recovery()
+                since = time.monotonic()
+        self.restarted.clear()
+
+    def _may_kill(self, instance: Instance) -> bool:
+        if not instance.is_up() or len(self.restarted | {instance.port}) > self.deployment.run.layout.confirmations:
+            return False
+        if instance.is_primary():
+            self.deployment.expect(f"redis {instance.port} has a complete AOF", lambda: has_complete_aof(instance))
+        self.restarted.add(instance.port)
+        return True
+
     def kill_leader(self) -> None:
-        if (leader := self._leader()) is not None:
+        if (leader := self._leader()) is not None and leader not in self.killed_nodes:
             self.plane.processes[leader].kill()
             self.killed_nodes.append(leader)
             self._injected(f"killed the leader, node {self.plane.ports[leader]}")
@@ -110,7 +160,7 @@ def inject_randomly(faults: Faults, soak: Soak) -> None:
         if chance.random() < 0.3:
             deployment.sleep(chance.uniform(0, 3))
         else:
-            deployment.await_recovery()
+            faults.await_whole_group()
 
 
 def inject_one(faults: Faults, chance: random.Random) -> None:
@@ -120,7 +170,8 @@ def inject_one(faults: Faults, chance: random.Random) -> None:
     primary = deployment.last_writable()
     primary_host = deployment.instances.index(primary) + 1
     others = chance.sample([host for host in hosts if host != primary_host], len(hosts) - 1)
-    match chance.choice(["isolate", "isolate", "partition", "partition", "primary's link", "link", "primary", "primary", "instance", "leader"]):
+    match chance.choice(["isolate", "isolate", "partition", "partition", "primary's link", "link", "primary", "instance", "leader",
+                         "restart", "restart", "power cut", "power cut", "replica's power cut"]):
         case "isolate":
             faults.partition([primary_host])
         case "partition":
@@ -133,5 +184,11 @@ def inject_one(faults: Faults, chance: random.Random) -> None:
             faults.kill_instance(primary)
         case "instance":
             faults.kill_instance(chance.choice(deployment.instances))
+        case "restart":
+            faults.restart_at_once(primary)
+        case "power cut":
+            faults.cut_power(primary)
+        case "replica's power cut":
+            faults.cut_power(chance.choice(deployment.instances))
         case "leader":
             faults.kill_leader()
