@@ -160,6 +160,7 @@ mod tests {
         let mut memory = PlannerState::new(Instant(0));
         memory.info_read(ABROAD, Ok(replica.clone()), NOW);
         let last = SentOrder {
+            run_id: cfgserver_model::RunId::new("a"),
             order: Order::ReplicaOf {
                 primary: KEEPER,
                 host: None,

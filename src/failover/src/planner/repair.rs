@@ -441,6 +441,7 @@ mod tests {
             actions.iter().any(is_repair)
         };
         let order = SentOrder {
+            run_id: cfgserver_model::RunId::new("a"),
             order: Order::ReplicaOf {
                 host: None,
                 primary,

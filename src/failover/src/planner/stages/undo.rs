@@ -168,6 +168,7 @@ mod tests {
 
         fn answered(&mut self, role: Role) {
             let answered = SentOrder {
+                run_id: cfgserver_model::RunId::new("a"),
                 order: Order::TakeBack,
                 at: NOW,
                 epoch: Some(1),

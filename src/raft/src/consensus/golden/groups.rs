@@ -50,7 +50,7 @@ pub(super) fn with_confirmed_writes(mut group: Group) -> Group {
     group
         .failover
         .iter_mut()
-        .for_each(|failover| failover.check = DurabilityCheck::Surviving);
+        .for_each(|failover| failover.check = DurabilityCheck::Recovery);
     group
 }
 

@@ -40,6 +40,7 @@ fn stepped_down(written: u64) -> impl FnOnce(&mut InstanceInfo) {
 
 fn last_order(case: &mut Case, order: Order, answer: Result<Option<Arc<InstanceInfo>>, OrderFailure>) {
     let ended = SentOrder {
+        run_id: cfgserver_model::RunId::new("a"),
         order,
         at: NOW,
         epoch: Some(1),

@@ -85,6 +85,7 @@ impl Case {
         let run_id = RunId::new(run_id);
         assert_eq!(info.run_id, run_id);
         let answered = SentOrder {
+            run_id: run_id.clone(),
             order,
             at: NOW,
             epoch: Some(1),
@@ -362,6 +363,7 @@ fn a_candidate_with_an_outstanding_order_is_not_promoted_yet() {
     let mut case = Case::new();
     case.candidate_has(200, NOW);
     let unpause = SentOrder {
+        run_id: RunId::new("a"),
         order: Order::Unpause,
         at: Instant(NOW.0 - 10),
         epoch: None,
@@ -402,6 +404,7 @@ fn info_of_the_candidate_is_read_again_after_its_order_was_held_back() {
     let mut case = Case::new();
     case.candidate_has(200, NOW);
     let held_back = SentOrder {
+        run_id: RunId::new("a"),
         order: Order::Promote,
         at: NOW.plus(5),
         epoch: Some(1),

@@ -79,6 +79,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
     });
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {
+        run_id: cfgserver_model::RunId::new("a"),
         order: Order::ReplicaOf {
             host: None,
             primary,
@@ -152,6 +153,7 @@ fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited
     let mut memory = PlannerState::new(NOW);
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {
+        run_id: cfgserver_model::RunId::new("a"),
         order: Order::ReplicaOf {
             host: None,
             primary,
