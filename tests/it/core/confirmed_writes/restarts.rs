@@ -320,6 +320,8 @@ fn restore_after_a_switchover(lab: &Lab, meanwhile: impl FnOnce(&mut Group)) -> 
     assert_eq!(code, 0, "{said}");
     node.start();
     node.wait_ready();
+    let (code, said) = run(&node, &["maintenance", "resume"]);
+    assert_eq!(code, 0, "{said}");
     (group, node)
 }
 
