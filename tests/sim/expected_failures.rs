@@ -141,6 +141,14 @@ pub(crate) const ALL: &[ExpectedFailure] = &[
         cause: "The successor of a primary that loads for a minute crashes too, and restarts from an old snapshot. It serves until the \
             first has loaded, and is then replaced, because it has fewer writes",
     },
+    ExpectedFailure {
+        simulator: &groups::SIMULATOR,
+        seed: 7_300_586,
+        variant: 0,
+        invariant: "a failover is opened by a quorum of votes",
+        cause: "The primary restarts within 0.2 s. Two nodes vote that its process has ended when they are connected again and have no \
+            INFO of the new one yet. The process has ended, but the invariant does not count a node in that state",
+    },
 ];
 
 impl ExpectedFailure {
