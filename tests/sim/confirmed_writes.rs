@@ -1,8 +1,6 @@
 //! The simulator of confirmed writes: one group with `confirming-replicas`, whose clients follow each write with `WAIT`, under partitions,
 //! crashes, power cuts, leader changes, late orders, switchovers and drains. The seed picks one of the three [modes](Mode).
 
-use cfgserver_test_support::chance::Chance;
-
 use crate::clients::ADVICE_FOLLOWED;
 use crate::faults::{CONFIRMED_WRITES_KINDS, Mode, PRIMARY_RESTARTS_INSIDE};
 use crate::groups;
@@ -24,10 +22,8 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         one_in: 3,
     }],
     long_sweep: 60_000,
-    run: |seed, story| {
-        let draw = |chance: &mut Chance| Settings::draw_for_confirmed_writes(chance, Mode::of(seed));
-        groups::run(Simulation::new(seed, draw, story))
-    },
+    run: |seed, story| groups::run(Simulation::draw(seed, Settings::draw_for_confirmed_writes, story)),
+    histories: &[],
 };
 
 fn goals() -> Vec<&'static str> {

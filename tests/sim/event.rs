@@ -10,7 +10,7 @@ use cfgserver_protocol::{VoteAck, VoteReport, Write, WriteError, WriteReply};
 use cfgserver_state::proxies::{ObservedProxy, ProxyUpdate};
 
 use crate::clients::Step;
-use crate::faults::Fault;
+use crate::faults::{Fault, FaultKind};
 use crate::node::{Answer as TaskAnswer, Sent, TaskId};
 use crate::redis::Index;
 
@@ -239,6 +239,8 @@ pub(crate) enum Event {
     },
 
     // The world.
+    /// A fault that was drawn before the run. The fault model may postpone it.
+    Accident(&'static FaultKind),
     Fault(Fault),
     NodeResumed {
         node: NodeId,

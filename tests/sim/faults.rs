@@ -1,5 +1,6 @@
 //! What goes wrong. What kind and when is decided before the run, to whom when it happens.
 
+mod histories;
 mod instances;
 mod model;
 mod network;
@@ -9,6 +10,7 @@ mod restore;
 mod traps;
 
 use cfgserver_model::NodeId;
+pub(crate) use histories::HISTORIES;
 pub(crate) use model::{Budget, Mode, PRIMARY_RESTARTS_INSIDE, WHOLE_MS};
 pub(crate) use traps::Trap;
 
@@ -91,6 +93,8 @@ pub(crate) enum Fault {
     ClockJump,
     ByHand,
     Foreign,
+    /// An instance restarts with the paths of another package.
+    PathsMoved,
     /// A client deletes everything; then the primary is cut off from its replicas, and dies.
     Flush,
     CutFromReplicas {
@@ -132,8 +136,23 @@ pub(crate) enum Fault {
     Sprung(Trap),
 }
 
+impl Fault {
+    /// Whether it changes roles or identities behind the nodes' backs. Such a fault strikes only a whole world.
+    const fn is_intrusion(&self) -> bool {
+        matches!(self, Self::ByHand | Self::Foreign | Self::PathsMoved)
+    }
+
+    /// Whether the fault model excludes it, however few instances restart.
+    const fn is_beyond_model(&self) -> bool {
+        self.is_intrusion() || matches!(self, Self::Restore | Self::FileRewritten | Self::FileReplaced)
+    }
+}
+
+/// A fault that can be drawn, and its coverage mark.
+pub(crate) type FaultKind = (Fault, &'static str);
+
 /// Every kind that is drawn.
-pub(crate) const KINDS: &[(Fault, &str)] = &[
+pub(crate) const KINDS: &[FaultKind] = &[
     (Fault::NodeCrash, "fault: node crash"),
     (Fault::LeaderCrash, "fault: leader crash"),
     (Fault::NodePause, "fault: node pause"),
@@ -160,6 +179,7 @@ pub(crate) const KINDS: &[(Fault, &str)] = &[
     (Fault::ClockJump, "fault: clock jump"),
     (Fault::ByHand, "fault: moved by hand"),
     (Fault::Foreign, "fault: foreign instance"),
+    (Fault::PathsMoved, "fault: other paths"),
     (Fault::Flush, "fault: flushed"),
     (Fault::SlowLoading, "fault: slow loading"),
     (Fault::SlowDisk, "fault: slow disk"),
@@ -176,7 +196,7 @@ pub(crate) const KINDS: &[(Fault, &str)] = &[
 ];
 
 /// The kinds that the simulator of workloads draws.
-pub(crate) const WORKLOAD_KINDS: &[(Fault, &str)] = &[
+pub(crate) const WORKLOAD_KINDS: &[FaultKind] = &[
     (Fault::PrimaryCrash, "fault: primary crash"),
     (Fault::PrimaryCrash, "fault: primary crash"),
     (Fault::ServerCrash, "fault: replica crash"),
@@ -192,15 +212,15 @@ pub(crate) const WORKLOAD_KINDS: &[(Fault, &str)] = &[
     (Fault::ServerFromServers, "fault: instance cut from instances"),
     (Fault::HostDown, "fault: host down"),
     (Fault::Foreign, "fault: foreign instance"),
+    (Fault::PathsMoved, "fault: other paths"),
     (Fault::Flush, "fault: flushed"),
     (Fault::SlowLoading, "fault: slow loading"),
     (Fault::LeaderCrash, "fault: leader crash"),
     (Fault::Restore, "fault: restore"),
 ];
 
-/// The kinds that the simulator of confirmed writes draws. The first ones end processes and cut no link; the last ones are beyond the
-/// fault model, however few instances restart.
-pub(crate) const CONFIRMED_WRITES_KINDS: &[(Fault, &str)] = &[
+/// The kinds that the simulator of confirmed writes draws. The first ones end processes and cut no link.
+pub(crate) const CONFIRMED_WRITES_KINDS: &[FaultKind] = &[
     (Fault::PrimaryCrash, "fault: primary crash"),
     (Fault::PrimaryCrash, "fault: primary crash"),
     (Fault::ServerCrash, "fault: replica crash"),
@@ -241,11 +261,9 @@ pub(crate) const CONFIRMED_WRITES_KINDS: &[(Fault, &str)] = &[
 ];
 
 /// Those of [`CONFIRMED_WRITES_KINDS`] that make no running instance unreachable.
-pub(crate) const RESTART_KINDS: &[(Fault, &str)] = CONFIRMED_WRITES_KINDS.split_at(16).0;
-/// Those that the fault model has.
-pub(crate) const INSIDE_KINDS: &[(Fault, &str)] = CONFIRMED_WRITES_KINDS.split_at(CONFIRMED_WRITES_KINDS.len() - 3).0;
+pub(crate) const RESTART_KINDS: &[FaultKind] = CONFIRMED_WRITES_KINDS.split_at(16).0;
 
-pub(crate) const FALSE_ALARM_KINDS: &[(Fault, &str)] = &[(Fault::PrimaryHang, "fault: primary hang")];
+pub(crate) const FALSE_ALARM_KINDS: &[FaultKind] = &[(Fault::PrimaryHang, "fault: primary hang")];
 
 /// What should be reached besides.
 pub(crate) fn moments() -> impl Iterator<Item = &'static str> {
@@ -258,20 +276,21 @@ impl Simulation {
     pub(crate) fn plan_faults(&mut self) {
         let core = &mut self.core;
         let (from, until) = (core.settings.calm_ms, core.settings.calm_ms + core.settings.chaos_ms);
+        let is_possible = |(fault, _): &&FaultKind| core.settings.mode == Mode::Beyond || !fault.is_beyond_model();
+        let kinds = Vec::from_iter(core.settings.fault_kinds.iter().filter(is_possible));
         for _ in 0..core.settings.faults {
-            let at = START + core.chance.within(from, until);
-            let (fault, name) = core.chance.pick(core.settings.fault_kinds).clone();
-            // Marked when drawn: each of them acts.
-            core.coverage.mark(name);
-            core.push(at, Event::Fault(fault));
+            let kind = *core.chance.pick(&kinds);
+            // Most histories are whole only at their beginning.
+            let latest = if kind.0.is_intrusion() { from } else { until };
+            let at = START + core.chance.within(from, latest);
+            core.push(at, Event::Accident(kind));
         }
         if core.settings.mode == Mode::ForGood {
             return core.push(START + from, Event::Fault(Fault::ForGood));
         }
         if core.settings.has_large_data() {
             let at = START + core.chance.within(from, until);
-            core.coverage.mark("fault: a load of minutes");
-            core.push(at, Event::Fault(Fault::SlowLoading));
+            core.push(at, Event::Accident(&(Fault::SlowLoading, "fault: a load of minutes")));
         }
         self.plan_region_faults();
     }
@@ -342,8 +361,8 @@ impl Simulation {
                 }
             }
             // A backup from before a move names instances that were retired, which is for the operator to sort out.
-            Fault::Restore if self.core.settings.moves_groups() => {}
-            Fault::Restore => self.restore(),
+            Fault::Restore if self.core.settings.work.moves_groups() => {}
+            Fault::Restore => self.restore_any_backup(),
             Fault::AllServersCrash => self.crash_all(group),
             Fault::HostDown => self.host_down(any_server),
             Fault::PrimaryLosesPower => self.power_cut(primary.unwrap_or(any_server)),
@@ -353,7 +372,7 @@ impl Simulation {
                     (0..self.core.fleet.servers.len()).filter(|who| self.core.fleet.servers[*who].home == Some(group));
                 Vec::from_iter(own).into_iter().for_each(|who| self.power_cut(who));
             }
-            Fault::ForGood => self.fail_for_good(primary.unwrap_or(any_server)),
+            Fault::ForGood => self.fail_for_good(),
             Fault::FileRewritten => self.rewrite_file(any_server),
             Fault::FileReplaced => self.replace_file(primary.unwrap_or(any_server)),
             Fault::ServerUp { who, keeps_data } => self.start_server(who, keeps_data),
@@ -362,6 +381,7 @@ impl Simulation {
             Fault::ClockJump => self.clock_jump(any_node),
             Fault::ByHand => self.by_hand(group),
             Fault::Foreign => self.foreign(any_server),
+            Fault::PathsMoved => self.move_paths(any_server),
             Fault::CutFromReplicas { who } => self.cut_from_replicas(who),
             Fault::Flush => self.flush(primary.unwrap_or(any_server)),
             Fault::SlowLoading => self.slow_loading(primary.unwrap_or(any_server)),
@@ -435,8 +455,8 @@ impl Simulation {
                 self.nodes[id as usize - 1].start(&mut self.core);
             }
         }
-        // With `confirming-replicas`, only the mode `ForGood` leaves instances away.
-        let all_return = self.core.settings.confirming > 0;
+        // Apart from those that are lost for good, instances stay away only beyond the model, and not with `confirming-replicas`.
+        let all_return = self.core.settings.confirming > 0 || self.core.settings.mode != Mode::Beyond;
         for who in 0..self.core.fleet.servers.len() {
             self.core.fleet.servers[who].hung_until = 0;
             if self.budget.lost.contains(&who) {

@@ -43,6 +43,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     rare_goals: &[],
     shares: &[],
     long_sweep: 500,
+    histories: &[],
     run,
 };
 

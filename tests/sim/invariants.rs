@@ -75,6 +75,7 @@ mod window;
 mod writable;
 
 pub(crate) use confirmed::RECOVERIES;
+pub(crate) use identity::is_reported;
 pub(crate) use quorum::LOADING_PRIMARY_REPLACED;
 use scene::nodes;
 pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene, leader};

@@ -3,6 +3,7 @@
 //! ```text
 //! world     who takes the next step, and the faults       server    a primary and its stream; scripts has the relay's scripts
 //! process   a relay with its connections                  clients   writes in both regions, and the rules
+//! histories scripts in place of the drawn steps
 //! ```
 //!
 //! The rules:
@@ -22,6 +23,7 @@
 //! After a loss of data or notes, 4, 5, 8 and 10 are not judged; after a flush, 9; after a second loss, 2 only for later writes.
 
 mod clients;
+mod histories;
 mod process;
 mod scripts;
 mod server;
@@ -65,6 +67,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     shares: &[],
     long_sweep: 100_000,
     run,
+    histories: histories::ALL,
 };
 
 const GOALS: &[&str] = &[

@@ -41,7 +41,7 @@ pub(crate) fn hosts(group: usize, is_home: bool) -> impl Iterator<Item = String>
 
 impl Simulation {
     pub(crate) fn start_keepers(&mut self) {
-        if !self.core.settings.has_keepers() {
+        if !self.core.settings.has_regions {
             return;
         }
         for group in 0..self.core.settings.groups.len() {

@@ -7,7 +7,6 @@ mod clients;
 mod confirmed_writes;
 mod core;
 mod event;
-mod expected_failures;
 mod fact;
 mod faults;
 mod full;

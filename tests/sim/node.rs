@@ -341,7 +341,7 @@ impl Node {
             if self.state.pool_count() > 0 {
                 self.roll_out(core);
             }
-            if core.settings.has_keepers() {
+            if core.settings.has_regions {
                 self.watch_keepers(core);
             }
             self.leader_wake_now(core);

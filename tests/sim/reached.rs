@@ -67,6 +67,7 @@ const OTHERS: &[&str] = &[
     "commit: step sent",
     "fault: a load of minutes",
     "fault: held order delivered after all",
+    "fault: hosts are lost for good",
     "fault: node fades",
     "fault: order delivered late",
     "log: proposals kept by a successor",

@@ -39,20 +39,13 @@ impl Coverage {
 #[derive(Debug, Default)]
 pub(crate) struct Story {
     lines: Option<Vec<String>>,
-    /// Any but 0 keeps a seed's settings and planned faults, and draws their targets and all delays anew.
-    pub(crate) variant: u64,
 }
 
 impl Story {
     pub(crate) fn kept() -> Self {
         Self {
             lines: Some(Vec::new()),
-            variant: 0,
         }
-    }
-
-    pub(crate) fn in_variant(self, variant: u64) -> Self {
-        Self { variant, ..self }
     }
 
     pub(crate) fn is_kept(&self) -> bool {

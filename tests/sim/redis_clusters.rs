@@ -6,13 +6,14 @@
 //! links      connections, whose requests get replies          world   time, events, the log
 //! server     a node of the Redis Cluster; bus has its gossip, election its votes
 //! slots      keys, marks and migrations; slot_work has their episodes
-//! invariants judge each order and promotion, and the end
+//! invariants judge each order and promotion, and the end       histories  scripts in place of the episodes
 //! ```
 //!
 //! Not modelled: shards that come and go, logins, and cuts between the nodes of the Redis Cluster.
 
 mod bus;
 mod election;
+mod histories;
 mod invariants;
 mod links;
 mod node;
@@ -24,8 +25,10 @@ mod slots;
 mod tasks;
 mod world;
 
+use cfgserver_test_support::chance::Chance;
+use operator::Operator;
 use tasks::Sim;
-use world::World;
+use world::{Setup, World};
 
 use crate::panics;
 use crate::record::Story;
@@ -41,6 +44,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     shares: &[],
     long_sweep: 300,
     run,
+    histories: histories::ALL,
 };
 
 const GOALS: &[&str] = &[
@@ -72,8 +76,13 @@ const GOALS: &[&str] = &[
 ];
 
 fn run(seed: u64, story: Story) -> Run {
-    let sim = Sim::new(World::new(seed, story));
-    operator::begin(&sim);
+    let mut chance = Chance::new(seed);
+    let sim = Sim::new(World::new(Setup::draw(&mut chance), chance, story));
+    operator::begin(&sim, Operator::episodes_and_faults);
+    finish(&sim)
+}
+
+fn finish(sim: &Sim) -> Run {
     let result = panics::catch(|| sim.run());
     sim.with(|world| {
         // Nodes and tasks refer to the world, which would never be freed.

@@ -3,16 +3,19 @@
 //! ```text
 //! sweep         runs seeds on several threads, and judges the result      seeds      which seeds a sweep runs
 //! command_line  the options of scripts/sim                                progress   reports during a long sweep
-//! trials        the fixed sweeps as tests                                 self_test  shows that a sweep can fail
+//! trials        the fixed sweeps and histories as tests                   self_test  shows that a sweep can fail
+//! history       a scripted history, and how it must end
 //! ```
 
 pub(crate) mod command_line;
+mod history;
 mod progress;
 mod seeds;
 mod self_test;
 mod sweep;
 pub(crate) mod trials;
 
+pub(crate) use history::History;
 use seeds::Seeds;
 #[cfg(feature = "mutations")]
 pub(crate) use sweep::first_failure;
@@ -43,6 +46,7 @@ pub(crate) struct Simulator {
     /// Any sweep of at least this many seeds must reach all goals, including the rare ones.
     pub(crate) long_sweep: u64,
     pub(crate) run: fn(u64, Story) -> Run,
+    pub(crate) histories: &'static [History],
 }
 
 /// At least one in so many of the seeds that reach `whole` must reach `part`.

@@ -4,8 +4,7 @@ use cfgserver_failover::detection::Probing;
 use cfgserver_test_support::chance::Chance;
 
 use crate::faults::{
-    CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, Fault, INSIDE_KINDS, KINDS, Mode, RESTART_KINDS, WHOLE_MS,
-    WORKLOAD_KINDS,
+    CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, FaultKind, KINDS, Mode, RESTART_KINDS, WHOLE_MS, WORKLOAD_KINDS,
 };
 use crate::redis::Workload;
 
@@ -51,7 +50,7 @@ pub(crate) struct Settings {
     pub(crate) lag_ms: u64,
     pub(crate) sync_ms: u64,
     pub(crate) load_ms: u64,
-    /// The shortest and the longest load in [`Fault::SlowLoading`].
+    /// The shortest and the longest load in [`crate::faults::Fault::SlowLoading`].
     pub(crate) slow_load_ms: (u64, u64),
     /// Instances have their data in append-only files.
     pub(crate) appends: bool,
@@ -60,7 +59,7 @@ pub(crate) struct Settings {
     pub(crate) chaos_ms: u64,
     pub(crate) faults: u64,
     /// The kinds that they are drawn from.
-    pub(crate) fault_kinds: &'static [(Fault, &'static str)],
+    pub(crate) fault_kinds: &'static [FaultKind],
     /// Operators change things, this often.
     pub(crate) operator_every_ms: u64,
     pub(crate) subscribers: u64,
@@ -74,6 +73,38 @@ pub(crate) struct Settings {
     pub(crate) mode: Mode,
     /// Instances have `appendfsync always`.
     pub(crate) syncs_always: bool,
+    pub(crate) work: Work,
+    /// Instances stand in two regions, with keepers between them.
+    pub(crate) has_regions: bool,
+    /// Instances run under `cfgserver run`.
+    pub(crate) is_supervised: bool,
+    /// Some instances have no writable configuration file, deny `CONFIG`, or have priority 0.
+    pub(crate) has_odd_instances: bool,
+}
+
+/// The maintenance that goes on beside the faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    None,
+    /// The groups are the servers of a pool, whose weights change.
+    Pool,
+    /// Hosts are drained.
+    Drains,
+    /// Groups move to other instances.
+    Moves,
+    DrainsAndMoves,
+    /// The first group is split while proxies write.
+    Split,
+}
+
+impl Work {
+    pub(crate) const fn drains_hosts(self) -> bool {
+        matches!(self, Self::Drains | Self::DrainsAndMoves)
+    }
+
+    pub(crate) const fn moves_groups(self) -> bool {
+        matches!(self, Self::Moves | Self::DrainsAndMoves)
+    }
 }
 
 /// How instances are used and deployed.
@@ -88,46 +119,14 @@ pub(crate) struct Workloads {
 }
 
 impl Settings {
-    /// In some worlds hosts are drained. Not drawn: what else a seed decides stays as it is.
-    pub(crate) fn drains_hosts(&self) -> bool {
-        self.sync_ms == 200
-    }
-
-    /// In some worlds groups move to other instances.
-    pub(crate) fn moves_groups(&self) -> bool {
-        self.sync_ms == 1_000 || (self.sync_ms == 200 && self.load_ms == 50)
-    }
-
-    /// In some worlds instances stand in two regions. Not drawn.
-    pub(crate) fn has_regions(&self) -> bool {
-        self.write_every_ms == 200
-    }
-
-    /// They have keepers between them.
-    pub(crate) fn has_keepers(&self) -> bool {
-        self.has_regions()
-    }
-
-    /// In some worlds a whole region is cut off or lost.
+    /// Whether a whole region is cut off or lost.
     pub(crate) fn loses_regions(&self) -> bool {
-        let has_regions = self.has_regions() || (self.drains_hosts() && !self.appends);
+        let has_regions = self.has_regions || (self.work.drains_hosts() && !self.appends);
         has_regions && !self.splits_group()
     }
 
-    /// In some worlds the first group is split while proxies write.
     pub(crate) fn splits_group(&self) -> bool {
-        let pauses_writes = self.version.starts_with('7') || self.version.starts_with("6.2");
-        self.sync_ms == 3_000 && self.load_ms <= 500 && pauses_writes
-    }
-
-    /// In some worlds instances run under `cfgserver run`.
-    pub(crate) fn is_supervised(&self) -> bool {
-        self.workloads.is_some() && self.lag_ms == 5
-    }
-
-    /// How long a copy takes. A split needs several, while things go wrong.
-    pub(crate) fn copy_ms(&self) -> u64 {
-        if self.splits_group() { 200 } else { self.sync_ms }
+        self.work == Work::Split
     }
 
     /// Whether a primary is certain to restart, and to load for minutes.
@@ -162,7 +161,7 @@ impl Settings {
         self
     }
 
-    pub(crate) fn draw(chance: &mut Chance) -> Self {
+    pub(crate) fn draw_for_groups(chance: &mut Chance, mode: Mode) -> Self {
         let nodes = *chance.pick(&[1, 3, 3, 3, 3, 3, 3, 3, 5]);
         let groups = *chance.pick(&[1, 1, 1, 1, 1, 2, 2, 3]);
         let rough = chance.permille(400);
@@ -175,6 +174,17 @@ impl Settings {
         };
         let groups: Vec<_> = (0..groups).map(|_| GroupSettings::draw(chance, nodes)).collect();
         let slowest_ms = groups.iter().map(|group| group.down_after_ms).max().unwrap_or_default();
+        let version = *chance.pick(&["7.0.15", "7.0.15", "7.0.15", "6.2.14", "6.0.16", "2.8.24"]);
+        let pauses_writes = version.starts_with('7') || version.starts_with("6.2");
+        // With the time of a full resync. A split needs several, while things go wrong.
+        let (work, sync_ms) = match chance.index(16) {
+            0..=3 => (Work::Pool, 20),
+            4..=6 => (Work::Drains, 200),
+            7 => (Work::DrainsAndMoves, 200),
+            8..=11 => (Work::Moves, 1_000),
+            12..=14 if pauses_writes => (Work::Split, 200),
+            _ => (Work::None, 3_000),
+        };
         let mut settings = Self {
             nodes,
             groups,
@@ -186,9 +196,9 @@ impl Settings {
             loss_permille: weather(chance, 400, 100),
             check_plans: chance.permille(100),
             warm: chance.permille(850),
-            version: *chance.pick(&["7.0.15", "7.0.15", "7.0.15", "6.2.14", "6.0.16", "2.8.24"]),
+            version,
             lag_ms: *chance.pick(&[1, 1, 5, 50, 500]),
-            sync_ms: *chance.pick(&[20, 200, 1_000, 3_000]),
+            sync_ms,
             load_ms: *chance.pick(&[5, 50, 500, 4_000]),
             slow_load_ms: SLOW_LOAD_MS,
             appends: chance.permille(500),
@@ -203,28 +213,52 @@ impl Settings {
             probing: *chance.pick(&[Probing::All, Probing::All, Probing::All, Probing::Few]),
             workloads: None,
             confirming: 0,
-            mode: Mode::Beyond,
+            mode,
             syncs_always: false,
+            work,
+            has_regions: chance.permille(280),
+            is_supervised: false,
+            has_odd_instances: true,
         };
         if settings.splits_group() {
             settings.chaos_ms = settings.chaos_ms.max(SPLIT_MS);
+            settings.load_ms = settings.load_ms.min(500);
         }
-        settings
+        settings.within_mode()
+    }
+
+    /// Takes out what the mode excludes.
+    fn within_mode(mut self) -> Self {
+        if self.mode != Mode::Beyond {
+            self.has_odd_instances = false;
+            self.groups.iter_mut().for_each(|group| group.strict = false);
+        }
+        if self.mode == Mode::ForGood {
+            (self.chaos_ms, self.faults, self.operator_every_ms) = (5_000, 0, 0);
+            (self.work, self.warm, self.nodes) = (Work::None, true, self.nodes.max(3));
+            self.write_every_ms = self.write_every_ms.min(1_000);
+            for group in &mut self.groups {
+                // The nodes that are left must be able to decide.
+                (group.quorum, group.observe) = (group.quorum.min(self.nodes as u32 - 1), false);
+            }
+        }
+        self
     }
 
     /// Primaries hang again and again. Among all kinds of faults, three false alarms in a row are too rare.
-    pub(crate) fn draw_for_false_alarms(chance: &mut Chance) -> Self {
-        Self {
+    pub(crate) fn draw_for_false_alarms(chance: &mut Chance, mode: Mode) -> Self {
+        let settings = Self {
             chaos_ms: 90_000,
             faults: 12,
             fault_kinds: FALSE_ALARM_KINDS,
             operator_every_ms: 0,
-            ..Self::draw(chance)
-        }
+            ..Self::draw_for_groups(chance, mode)
+        };
+        settings.within_mode()
     }
 
     /// Three nodes in a good network, without operators, regions or proxies: only instances and leaders fail.
-    pub(crate) fn draw_for_workloads(chance: &mut Chance) -> Self {
+    pub(crate) fn draw_for_workloads(chance: &mut Chance, mode: Mode) -> Self {
         use Workload::{Expiring, Growing, IdleQueue, Queue, Steady};
         let group = |chance: &mut Chance| GroupSettings {
             replicas: *chance.pick(&[1, 2, 2]),
@@ -241,7 +275,9 @@ impl Settings {
             accept_loss_after_ms: Some(*chance.pick(&[5_000, 20_000])),
         };
         let groups = if workloads.has_names { 2 } else { 1 };
-        Self {
+        // The budget of restarts is spent several times in long histories.
+        let (longest_ms, most_faults) = if mode == Mode::Inside { (60_000, 7) } else { (25_000, 4) };
+        let settings = Self {
             nodes: 3,
             groups: (0..groups).map(|_| group(chance)).collect(),
             delay_ms: (1, 5),
@@ -260,8 +296,8 @@ impl Settings {
             appends: chance.permille(400),
             write_every_ms: *chance.pick(&[100, 300, 2_000]),
             calm_ms: 3_000,
-            chaos_ms: chance.within(2_000, 25_000),
-            faults: chance.within(1, 4),
+            chaos_ms: chance.within(2_000, longest_ms),
+            faults: chance.within(1, most_faults),
             fault_kinds: WORKLOAD_KINDS,
             operator_every_ms: 0,
             subscribers: 0,
@@ -269,21 +305,26 @@ impl Settings {
             probing: Probing::All,
             workloads: Some(workloads),
             confirming: 0,
-            mode: Mode::Beyond,
+            mode,
             syncs_always: false,
-        }
+            work: Work::None,
+            has_regions: false,
+            is_supervised: chance.permille(330),
+            has_odd_instances: true,
+        };
+        settings.within_mode()
     }
 
     /// One group with `confirming-replicas`, in any weather, with partitions of all shapes and with operators.
     pub(crate) fn draw_for_confirmed_writes(chance: &mut Chance, mode: Mode) -> Self {
-        let (weather, mut settings) = (Self::draw(chance), Self::draw_for_workloads(chance));
+        let weather = Self::draw_for_groups(chance, mode);
+        let mut settings = Self::draw_for_workloads(chance, mode);
         let (replicas, confirming) = *chance.pick(&[(1, 1), (2, 1), (2, 1), (2, 1), (2, 2), (4, 1), (4, 2), (4, 2)]);
         settings.groups.truncate(1);
         settings.groups[0].replicas = replicas;
         // Faults overlap in short histories, and the budget of restarts is spent several times in long ones.
         let longest_ms = *chance.pick(&[12_000, 20_000, 30_000, 70_000]);
-        let is_busy = mode != Mode::ForGood;
-        let moves = chance.permille(100) && is_busy;
+        let moves = chance.permille(100);
         let workloads = settings.workloads.map(|workloads| Workloads {
             workload: *chance.pick(&[Workload::Steady, Workload::Growing, Workload::Growing, Workload::Queue]),
             has_names: workloads.has_names && !moves,
@@ -297,7 +338,7 @@ impl Settings {
             slow_apply_permille: weather.slow_apply_permille,
             late_order_permille: weather.late_order_permille,
             loss_permille: weather.loss_permille,
-            lag_ms: *chance.pick(if moves { &[1, 50, 1, 500] } else { &[1, 5, 50, 500] }),
+            lag_ms: *chance.pick(&[1, 5, 50, 500]),
             sync_ms: if moves { 1_000 } else { *chance.pick(&[100, 2_000]) },
             write_every_ms: *chance.pick(&[100, 300]),
             calm_ms: WHOLE_MS + 1_500,
@@ -307,18 +348,16 @@ impl Settings {
             operator_every_ms: *chance.pick(&[0, 0, 0, 10_000, 3_000]),
             workloads,
             confirming,
-            mode,
             syncs_always: chance.permille(200),
+            work: if moves { Work::Moves } else { Work::None },
+            is_supervised: settings.is_supervised && !moves,
             ..settings
         };
-        match mode {
-            Mode::ForGood => (settings.chaos_ms, settings.faults, settings.operator_every_ms) = (5_000, 0, 0),
-            // An instance that is unreachable for that long counts as lost, and must not return behind a partition.
-            _ if settings.gives_up_soon() => settings.fault_kinds = RESTART_KINDS,
-            Mode::Inside => settings.fault_kinds = INSIDE_KINDS,
-            Mode::Beyond => {}
+        // An instance that is unreachable for that long counts as lost, and must not return behind a partition.
+        if settings.gives_up_soon() {
+            settings.fault_kinds = RESTART_KINDS;
         }
-        settings
+        settings.within_mode()
     }
 
     /// Whether a fault can outlast `accept-loss-after-milliseconds`.

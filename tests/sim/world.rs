@@ -12,11 +12,14 @@ use scene::Stage;
 use crate::clients::Clients;
 use crate::core::{Core, START};
 use crate::event::{Event, ProbeAnswer, ProbeLink};
-use crate::faults::{Budget, Trap};
+use crate::faults::{Budget, Mode, Trap};
 use crate::invariants::Invariants;
 use crate::node::Node;
 use crate::record::{Coverage, Story};
 use crate::settings::Settings;
+
+/// A run with more events is in a livelock.
+const EVENTS_MAX: u64 = 3_000_000;
 
 pub(crate) struct Simulation {
     pub(crate) core: Core,
@@ -31,9 +34,14 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, draw: impl FnOnce(&mut Chance) -> Settings, story: Story) -> Self {
+    /// The world that a seed decides.
+    pub(crate) fn draw(seed: u64, draw: fn(&mut Chance, Mode) -> Settings, story: Story) -> Self {
         let mut chance = Chance::new(seed);
-        let settings = draw(&mut chance).with_initial_defaults(seed);
+        let settings = draw(&mut chance, Mode::of(seed)).with_initial_defaults(seed);
+        Self::new(settings, chance, story)
+    }
+
+    pub(crate) fn new(settings: Settings, chance: Chance, story: Story) -> Self {
         let invariants = match settings.workloads {
             Some(_) if settings.confirming > 0 => Invariants::about_confirmed_writes(settings.mode),
             Some(_) => Invariants::about_data(),
@@ -50,16 +58,13 @@ impl Simulation {
                 invariants,
                 events: 0,
                 traps: Vec::new(),
-                budget: Budget::default(),
+                budget: Budget::at_start(&core.settings),
                 quiet: end::Quiet::default(),
                 finished: false,
                 core,
             }
         };
         world.begin();
-        if world.core.story.variant > 0 {
-            world.core.chance = Chance::new(Chance::new(seed).next() ^ Chance::new(world.core.story.variant).next());
-        }
         world
     }
 
@@ -75,9 +80,7 @@ impl Simulation {
             let settings = format!("{:?}", self.core.settings);
             self.core.tell("seed", || settings);
         }
-        if self.core.settings.confirming > 0 {
-            self.core.coverage.mark(self.core.settings.mode.name());
-        }
+        self.core.coverage.mark(self.core.settings.mode.name());
         let applied = self.core.log.entries.len();
         self.core.log.founded = applied;
         for node in &mut self.nodes {
@@ -100,6 +103,9 @@ impl Simulation {
             return Err("the world stands still".to_owned());
         };
         self.events += 1;
+        if self.events > EVENTS_MAX {
+            return Err("the run never ends".to_owned());
+        }
         self.handle(event)?;
         self.core.drain_fleet();
         if std::mem::take(&mut self.core.log.retiring) {
@@ -157,6 +163,7 @@ impl Simulation {
             Event::WriteDone { request, result, .. } => self.write_done(request, *result),
             Event::WriteRetry { request } => self.write_attempt(request),
             Event::WriteLimit { request } => self.write_limit(request),
+            Event::Accident(kind) => self.accident(kind),
             Event::Fault(fault) => self.fault(fault),
             Event::NodeResumed { node } => self.nodes[node as usize - 1].resume(&mut self.core),
             Event::NodeStarts { node } => {
@@ -314,6 +321,7 @@ impl Simulation {
         let ms = self.core.settings.write_every_ms;
         let ms = self.core.chance.within(ms / 2, ms + ms / 2);
         self.core.after(ms, Event::WriterTurn { group });
+        self.look_at_budget();
         if self.core.settings.confirming > 0 {
             return self.write_and_wait();
         }
@@ -329,7 +337,9 @@ impl Simulation {
         let target = if stale { any(&self.core.fleet) } else { at };
         if let Some(target) = target {
             let bytes = self.core.chance.within(1, 200);
-            self.core.fleet.write(target, bytes, now);
+            if self.core.fleet.write(target, bytes, now) && group == 0 {
+                self.note_write_after_loss(target, at);
+            }
         }
     }
 }

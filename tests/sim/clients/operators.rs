@@ -9,6 +9,7 @@ use super::{RETRY_MS, WRITE_MS, Writing, session, with_view, words};
 use crate::core::Core;
 use crate::event::Event;
 use crate::fact::Fact;
+use crate::faults::Mode;
 use crate::pool::{POOL, request};
 use crate::world::setup::pool_request;
 use crate::world::{Simulation, group_name};
@@ -187,14 +188,12 @@ impl Simulation {
         if self.core.settings.confirming > 0 {
             return self.draw_careful_request();
         }
-        // Taken from the time: the stories of worlds without a pool stay as they are.
-        let dice = self.core.now.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
-        if self.core.log.state().pool(POOL).is_some() && dice.is_multiple_of(4) {
+        if self.core.log.state().pool(POOL).is_some() && self.core.chance.permille(250) {
             if self.core.settings.splits_group() {
                 return format!("CFG APPLY {}", request(true));
             }
             let groups = self.core.settings.groups.len();
-            return format!("CFG APPLY {}", pool_request(groups, dice / 4 % 100 + 1));
+            return format!("CFG APPLY {}", pool_request(groups, self.core.chance.within(1, 100)));
         }
         let group = self.core.chance.index(self.core.settings.groups.len());
         let name = group_name(group);
@@ -216,7 +215,7 @@ impl Simulation {
             ),
             11 => format!(
                 "SENTINEL SET {name} failover-timeout {}{}{}",
-                self.core.chance.pick(&[3_000, 10_000, 60_000]),
+                *self.core.chance.pick(&[3_000, 10_000, 60_000]),
                 self.draw_tls(),
                 self.draw_region_rule()
             ),
@@ -227,7 +226,7 @@ impl Simulation {
                 ),
                 mode => format!("SENTINEL SET {name} mode {mode}"),
             },
-            13 => format!(
+            13 if self.core.settings.mode == Mode::Beyond => format!(
                 "SENTINEL SET {name} identity {}",
                 self.core.chance.pick(&["strict", "open", "open"])
             ),
@@ -235,7 +234,7 @@ impl Simulation {
                 "SENTINEL SET {name} master-reboot-down-after-period {} quorum {number}",
                 self.core.chance.pick(&[0, 500, 2_000])
             ),
-            15 => "CFG LEADER TRANSFER".to_owned(),
+            13 | 15 => "CFG LEADER TRANSFER".to_owned(),
             _ => {
                 let known = self.primary_of(group).map(|who| self.core.fleet.servers[who].address);
                 let primary = known.or_else(|| {
@@ -252,37 +251,29 @@ impl Simulation {
         }
     }
 
-    /// Which replicas may be promoted or listed: likewise taken from the time.
-    fn draw_region_rule(&self) -> String {
-        match self.core.now / 4 % 4 {
-            0 if self.core.now % 2 == 1 => format!(" accept-loss-after-milliseconds {}", 5_000),
-            0 => format!(" failover-region {}", "any"),
-            1 => format!(" failover-region {}", "auto"),
-            2 => format!(" replicas-listed {}", "near"),
-            _ => format!(" replicas-listed {}", "all"),
-        }
+    /// Which replicas may be promoted or listed.
+    fn draw_region_rule(&mut self) -> &'static str {
+        self.core.chance.pick::<&str>(&[
+            " accept-loss-after-milliseconds 5000",
+            " failover-region any",
+            " failover-region auto",
+            " replicas-listed near",
+            " replicas-listed all",
+        ])
     }
 
-    /// Whether the nodes speak TLS with the instances: that reconnects. Taken from the time: other stories of a seed stay as
-    /// they are.
-    fn draw_tls(&self) -> String {
-        match self.core.now % 4 {
-            0 => format!(" tls {}", "yes"),
-            1 => format!(" tls {}", "no"),
-            _ => String::new(),
-        }
+    /// Whether the nodes speak TLS with the instances: that reconnects.
+    fn draw_tls(&mut self) -> &'static str {
+        self.core.chance.pick::<&str>(&[" tls yes", " tls no", "", ""])
     }
 
-    /// How a failover is asked for. Taken from the time: other stories of a seed stay as they are.
-    fn draw_wish(&self, group: usize) -> String {
-        let dice = self.core.now.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
-        let coordinated = dice.is_multiple_of(2);
+    /// How a failover is asked for.
+    fn draw_wish(&mut self, group: usize) -> String {
+        let chance = &mut self.core.chance;
+        let coordinated = chance.permille(500);
         let servers = self.core.fleet.servers.iter();
         let own: Vec<_> = servers.filter(|server| server.home == Some(group)).collect();
-        let to = match dice / 2 % 4 {
-            0 => own.get((dice / 8) as usize % own.len().max(1)),
-            _ => None,
-        };
+        let to = (!own.is_empty() && chance.permille(250)).then(|| *chance.pick(&own));
         match (coordinated, to) {
             (true, Some(server)) => format!(" COORDINATED TO {}", server.address),
             (true, None) => " COORDINATED".to_owned(),

@@ -1,6 +1,4 @@
 //! What operators want of planned work: hosts that are drained, and groups that move to other instances.
-//!
-//! Taken from the time, and from what is drawn for other reasons: other stories of a seed stay as they are.
 
 use std::net::IpAddr;
 
@@ -10,28 +8,12 @@ use cfgserver_state::Regions;
 use crate::world::setup::{SPARES, SPARES_FROM};
 use crate::world::{Simulation, group_name};
 
-/// Takes one number after the other out of one.
-struct Dice(usize);
-
-impl Dice {
-    fn below(&mut self, many: usize) -> usize {
-        let drawn = self.0 % many.max(1);
-        self.0 /= many.max(1);
-        drawn
-    }
-
-    fn pick<T: Copy>(&mut self, among: &[T]) -> Option<T> {
-        let place = self.below(among.len());
-        among.get(place).copied()
-    }
-}
-
 impl Simulation {
     /// An instance joins the first group, and its first primary leaves; in some worlds all of its instances do. Other worlds have two
     /// regions.
     pub(super) fn planned_work_begins(&mut self) {
-        if !self.core.settings.moves_groups() {
-            if self.core.settings.drains_hosts() {
+        if !self.core.settings.work.moves_groups() {
+            if self.core.settings.work.drains_hosts() {
                 self.admin_wants("CFG CHANGES RESUME".to_owned());
                 self.admin_wants(self.regions_file());
             }
@@ -53,48 +35,54 @@ impl Simulation {
         }
     }
 
-    pub(super) fn draw_planned_work(&self) -> Option<String> {
-        let (drains, moves) = (self.core.settings.drains_hosts(), self.core.settings.moves_groups());
-        let mut dice = Dice((self.core.now.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 24) as usize);
-        if !(drains || moves) || dice.below(3) == 0 {
+    pub(super) fn draw_planned_work(&mut self) -> Option<String> {
+        let (drains, moves) = (
+            self.core.settings.work.drains_hosts(),
+            self.core.settings.work.moves_groups(),
+        );
+        if !(drains || moves) || self.core.chance.index(3) == 0 {
             return None;
         }
         if self.core.log.state().header().planned_work != PlannedWorkMode::On {
             return Some("CFG CHANGES RESUME".to_owned());
         }
-        if dice.below(10) == 0 {
+        if self.core.chance.index(10) == 0 {
             return Some("CFG CHANGES PAUSE".to_owned());
         }
-        if moves && (!drains || dice.below(2) == 0) {
-            self.draw_instances(&mut dice)
+        if moves && (!drains || self.core.chance.index(2) == 0) {
+            self.draw_instances()
         } else {
-            Some(self.draw_drain(&mut dice))
+            Some(self.draw_drain())
         }
     }
 
-    fn draw_drain(&self, dice: &mut Dice) -> String {
+    fn draw_drain(&mut self) -> String {
         let state = self.core.log.state();
         let drained: Vec<_> = state.drains().map(|(host, _)| *host).collect();
-        if let Some(host) = dice.pick(&drained).filter(|_| dice.below(7) < 2) {
+        if let Some(host) = self.any_of(&drained).filter(|_| self.core.chance.index(7) < 2) {
             return format!("CFG UNDRAIN {host}");
         }
-        if dice.below(5) == 0 {
+        if self.core.chance.index(5) == 0 {
             return "CFG BALANCE".to_owned();
         }
-        if Regions::of(&state).is_some() && dice.below(2) == 0 {
-            let (to, lost) = match dice.below(2) {
+        if Regions::of(&state).is_some() && self.core.chance.index(2) == 0 {
+            let (to, lost) = match self.core.chance.index(2) {
                 0 => ("east", "west"),
                 _ => ("west", "east"),
             };
-            return match dice.below(3) {
+            return match self.core.chance.index(3) {
                 0 => format!("CFG REGION TAKEOVER {to} LOST {lost}"),
                 1 if state.pool_count() > 0 => "CFG REGION HOME PARTLY".to_owned(),
                 _ => format!("CFG REGION SWITCH {to} PARTLY"),
             };
         }
         let servers = &self.core.fleet.servers;
-        let host = servers[dice.below(servers.len())].address.ip;
+        let host = servers[self.core.chance.index(servers.len())].address.ip;
         format!("CFG DRAIN {host} FOR 10s FULL-COPIES")
+    }
+
+    fn any_of<T: Copy>(&mut self, among: &[T]) -> Option<T> {
+        (!among.is_empty()).then(|| *self.core.chance.pick(among))
     }
 
     /// Every second instance stands in another region. In some worlds the first group is at home in the east.
@@ -116,9 +104,9 @@ impl Simulation {
     }
 
     /// Instances join and leave; and operators change their minds.
-    fn draw_instances(&self, dice: &mut Dice) -> Option<String> {
+    fn draw_instances(&mut self) -> Option<String> {
         let state = self.core.log.state();
-        let number = dice.below(self.core.settings.groups.len());
+        let number = self.core.chance.index(self.core.settings.groups.len());
         let name = group_name(number);
         let group = state.group_named(name.as_str())?;
         let left: Vec<Address> = state
@@ -126,15 +114,15 @@ impl Simulation {
             .flat_map(|(_, known)| known.left.keys().copied())
             .collect();
         let members: Vec<Address> = group.members.keys().copied().collect();
-        Some(match dice.below(12) {
+        Some(match self.core.chance.index(12) {
             0 => format!("CFG CHANGES CANCEL {name}"),
             1 => format!("CFG CHANGES RESUME {name}"),
-            2 if !left.is_empty() => format!("CFG REPLICA FORGET {}", dice.pick(&left)?),
-            3 if !left.is_empty() => format!("CFG REPLICA ADD {name} {}", dice.pick(&left)?),
-            4 if !left.is_empty() => format!("CFG REPLICA ADD {name} {} DISCARD-DATA", dice.pick(&left)?),
-            5..=8 => format!("CFG REPLICA REMOVE {name} {}", dice.pick(&members)?),
+            2 if !left.is_empty() => format!("CFG REPLICA FORGET {}", self.any_of(&left)?),
+            3 if !left.is_empty() => format!("CFG REPLICA ADD {name} {}", self.any_of(&left)?),
+            4 if !left.is_empty() => format!("CFG REPLICA ADD {name} {} DISCARD-DATA", self.any_of(&left)?),
+            5..=8 => format!("CFG REPLICA REMOVE {name} {}", self.any_of(&members)?),
             more => {
-                let spare = SPARES_FROM + dice.below(SPARES);
+                let spare = SPARES_FROM + self.core.chance.index(SPARES);
                 let discards = if more == 9 { " DISCARD-DATA" } else { "" };
                 format!("CFG REPLICA ADD {name} 10.0.{number}.{spare}:6379{discards}")
             }

@@ -24,7 +24,6 @@ pub(crate) const ADVICE_FOLLOWED: &str = "operator: runs the command that status
 
 impl Simulation {
     pub(crate) fn write_and_wait(&mut self) {
-        self.look_at_budget();
         let (state, now) = (self.core.log.state(), self.core.now);
         let group = state.group_named(group_name(0).as_str()).unwrap();
         let (fleet, targets) = (&self.core.fleet, &mut self.clients.write_targets);
@@ -55,7 +54,7 @@ impl Simulation {
     }
 
     /// A primary that has lost its replicas accepts writes for some seconds more, so only one with a live minimum counts.
-    fn note_write_after_loss(&mut self, server: Index, named: Option<Index>) {
+    pub(crate) fn note_write_after_loss(&mut self, server: Index, named: Option<Index>) {
         let fleet = &self.core.fleet;
         let has_replicas = fleet.streaming_from(server).count() >= fleet.servers[server].minimum.replicas as usize;
         if Some(server) == named && has_replicas {
@@ -63,16 +62,18 @@ impl Simulation {
         }
     }
 
-    /// Runs the command that `status` prints, if it prints one.
-    pub(crate) fn follow_advice(&mut self, complaint: &str) {
-        let command = format!("cfgserver failover {} --allow-old-data", group_name(0));
-        let Some((_, rest)) = complaint.split_once(&command) else {
+    /// Runs the command that `status` prints for a group, if it prints one.
+    pub(crate) fn follow_advice(&mut self, name: &str, status: &str) {
+        let status = status.replace("failover GROUP", &format!("failover {name}"));
+        let Some((_, rest)) = status.split_once(&format!("cfgserver failover {name} --allow-old-data")) else {
             return;
         };
-        let target = rest.strip_prefix(" --to ").and_then(|rest| rest.split(' ').next());
+        let target = rest
+            .strip_prefix(" --to ")
+            .and_then(|rest| rest.split_whitespace().next());
         let target = target.map_or_else(String::new, |target| format!(" TO {target}"));
         self.core.coverage.mark(ADVICE_FOLLOWED);
-        self.admin_wants(format!("SENTINEL FAILOVER {} ALLOW-OLD-DATA{target}", group_name(0)));
+        self.admin_wants(format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA{target}"));
     }
 
     pub(crate) fn wait_for_replicas(&mut self, waiter: Waiter) {

@@ -2,7 +2,7 @@
 
 use cfgserver_model::{Address, NodeId};
 
-use super::Fault;
+use super::{Fault, Mode};
 use crate::event::Event;
 use crate::redis::{Files, Index};
 use crate::world::Simulation;
@@ -19,7 +19,7 @@ impl Simulation {
         self.says(format!("{name} crashes"));
         let now = self.core.now;
         self.core.fleet.stop(who, now);
-        if self.core.settings.confirming > 0 && self.core.settings.is_supervised() {
+        if self.core.settings.confirming > 0 && self.core.settings.is_supervised {
             self.report_exit(who);
         }
         let ms = *self.core.chance.pick(&[100, 500, 2_000, 6_000, 15_000]);
@@ -76,19 +76,21 @@ impl Simulation {
         let load_ms = self.core.settings.load_ms;
         let load_ms = self.core.chance.within(1, load_ms + 1);
         let now = self.core.now;
-        // Not drawn: the stories of most seeds stay as they are.
-        if keeps_data && now.is_multiple_of(4) {
-            self.core.fleet.keep_old_snapshot(who, now % 2_000);
+        if keeps_data && self.core.chance.permille(250) {
+            let missing_bytes = self.core.chance.within(0, 2_000);
+            self.core.fleet.keep_old_snapshot(who, missing_bytes);
         }
-        let may_move_files = self.core.settings.confirming == 0;
-        if now.is_multiple_of(29) && may_move_files && !self.core.fleet.servers[who].is_stranger {
-            self.says(format!("{name} has moved to the paths of another package"));
-            self.core.fleet.servers[who].files = Files::of(&format!("package-{now}"));
-        }
-        if self.core.settings.is_supervised() && !self.core.fleet.servers[who].is_stranger {
+        if self.core.settings.is_supervised && !self.core.fleet.servers[who].is_stranger {
             return self.start_parent(who, keeps_data, load_ms);
         }
         self.core.fleet.start(who, keeps_data, load_ms, now);
+    }
+
+    pub(super) fn move_paths(&mut self, who: Index) {
+        self.says(format!("{} moves to the paths of another package", self.name(who)));
+        self.crash_server(who, true);
+        self.core.fleet.servers[who].files = Files::of(&format!("package-{}", self.core.now));
+        self.note_intrusion(who);
     }
 
     /// A container may start at a new address, or at that of another one that is stopped.
@@ -99,8 +101,9 @@ impl Simulation {
         }
         let stopped = (0..servers.len())
             .find(|other| *other != who && !servers[*other].running && servers[*other].asks_since.is_none());
-        // The fault model of `confirming-replicas` gives no instance the address of another.
-        let stopped = stopped.filter(|_| self.core.settings.confirming == 0);
+        // The fault model gives no instance the address of another, and `confirming-replicas` promises nothing if it happens.
+        let settings = &self.core.settings;
+        let stopped = stopped.filter(|_| settings.mode == Mode::Beyond && settings.confirming == 0);
         let (address, mark) = match stopped {
             Some(other) => (servers[other].address, "address: of another instance"),
             None => {
@@ -149,7 +152,7 @@ impl Simulation {
         let ms = self.core.chance.within(shortest_ms, longest_ms);
         self.says(format!("{name} is restarted and loads for {ms} ms"));
         self.core.fleet.stop(who, now);
-        if self.core.settings.confirming > 0 && self.core.settings.is_supervised() {
+        if self.core.settings.confirming > 0 && self.core.settings.is_supervised {
             return self.start_parent(who, true, ms);
         }
         self.core.fleet.start(who, true, ms, now);
@@ -230,7 +233,7 @@ impl Simulation {
             return;
         }
         let address = self.core.fleet.servers[who].address;
-        if self.core.settings.moves_groups() && self.core.log.state().group_at(address).is_none() {
+        if self.core.settings.work.moves_groups() && self.core.log.state().group_at(address).is_none() {
             // It may hold nothing yet.
             return;
         }
@@ -241,6 +244,7 @@ impl Simulation {
         ));
         self.core.fleet.become_primary(who, now);
         self.core.fleet.servers[who].promoted_by_hand = true;
+        self.note_intrusion(who);
         let address = self.core.fleet.servers[who].address;
         if whole && self.core.fleet.servers[primary].alive() {
             self.core.fleet.become_replica(primary, address, false, now);
@@ -258,7 +262,10 @@ impl Simulation {
         let now = self.core.now;
         self.core.fleet.stop(who, now);
         let (source, follows) = self.stranger(who);
-        self.core.fleet.replace_with_stranger(who, source, follows);
+        self.core
+            .fleet
+            .replace_with_stranger(who, source, follows, &mut self.core.chance);
+        self.note_intrusion(who);
         self.core.fleet.servers[who].asks_since = None;
         let ms = self.core.chance.within(100, 5_000);
         self.core

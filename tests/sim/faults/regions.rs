@@ -28,7 +28,6 @@ struct Side {
 }
 
 impl Simulation {
-    /// Only in worlds with regions: the stories of others stay as they are.
     pub(super) fn plan_region_faults(&mut self) {
         let core = &mut self.core;
         if !core.settings.loses_regions() {
@@ -36,12 +35,12 @@ impl Simulation {
         }
         let (from, until) = (core.settings.calm_ms, core.settings.calm_ms + core.settings.chaos_ms);
         let at = START + core.chance.within(from, until);
-        let fault = if core.chance.permille(600) {
-            Fault::RegionCut
+        let kind = if core.chance.permille(600) {
+            &(Fault::RegionCut, CUT)
         } else {
-            Fault::RegionLost
+            &(Fault::RegionLost, LOST)
         };
-        core.push(at, Event::Fault(fault));
+        core.push(at, Event::Accident(kind));
     }
 
     /// One of the regions. The first one has the nodes with odd numbers: with three nodes, the loss of one region leaves a
@@ -66,7 +65,6 @@ impl Simulation {
     pub(super) fn cut_region(&mut self) {
         let Some(side) = self.draw_region() else { return };
         self.says(format!("region {} is cut off", side.name));
-        self.core.coverage.mark(CUT);
         let servers = self.core.fleet.servers.len();
         for node in 1..=self.core.net.nodes {
             let is_there = side.nodes.contains(&node);
@@ -97,7 +95,6 @@ impl Simulation {
     pub(super) fn lose_region(&mut self) {
         let Some(side) = self.draw_region() else { return };
         self.says(format!("region {} is lost", side.name));
-        self.core.coverage.mark(LOST);
         for who in side.servers {
             self.host_down(who);
         }

@@ -8,9 +8,15 @@ use crate::node::{Node, WALL, peer};
 use crate::world::Simulation;
 
 impl Simulation {
-    pub(super) fn restore(&mut self) {
+    pub(super) fn restore_any_backup(&mut self) {
+        let log = &self.core.log;
+        let taken = self.core.chance.within(log.founded as u64, log.entries.len() as u64);
+        self.restore(taken as usize);
+    }
+
+    /// Restores a backup that has the first `taken` entries of the log.
+    pub(super) fn restore(&mut self, taken: usize) {
         let (former, log) = (self.core.net.nodes, &self.core.log);
-        let taken = self.core.chance.within(log.founded as u64, log.entries.len() as u64) as usize;
         let backup = log.state_at(taken).as_ref().clone();
         self.says(format!("the nodes are restored from a backup of {taken} entries"));
         for id in 1..=former {

@@ -4,7 +4,7 @@ use cfgserver_failover::planner::Order;
 use cfgserver_model::{GroupId, NodeId};
 use cfgserver_state::{Command, CommandOutcome};
 
-use super::Fault;
+use super::{Fault, Mode};
 use crate::event::Event;
 use crate::fact::Fact;
 use crate::redis::Index;
@@ -115,7 +115,12 @@ pub(crate) struct Trap {
 impl Simulation {
     /// A primary goes, and something waits for its failover.
     pub(super) fn set_trap(&mut self, group: usize, primary: Index) {
-        let is_possible = |(deed, _): &&(Deed, &str)| self.core.settings.confirming == 0 || deed.is_within_promises();
+        let settings = &self.core.settings;
+        let is_possible = |(deed, _): &&(Deed, &str)| match deed {
+            _ if settings.confirming > 0 => deed.is_within_promises(),
+            Deed::CandidateReplaced => settings.mode == Mode::Beyond,
+            _ => true,
+        };
         let deeds = Vec::from_iter(DEEDS.iter().filter(is_possible).copied());
         let trap = Trap {
             group,

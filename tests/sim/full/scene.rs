@@ -111,6 +111,7 @@ impl Scene for Moment<'_> {
         let seen = self.sighting(node, group, address).unwrap_or_default();
         let pong_at = (seen.ok_reply_at > seen.watched_since).then_some(seen.ok_reply_at.0);
         Received {
+            connected_at: None,
             pong_at,
             info: seen.last_info_at.map(|at| at.0).zip(seen.last_info),
             is_answering: pong_at.is_some() && seen.link == LinkState::Connected && seen.ping_sent_at.is_none(),

@@ -28,6 +28,7 @@ use super::scene::Moment;
 use super::story::Story;
 use crate::core::{Core, START};
 use crate::fact::Fact;
+use crate::faults::Mode;
 use crate::invariants::{Invariants, Scene, lawful_wait_ms};
 use crate::panics;
 use crate::record::Coverage;
@@ -109,7 +110,7 @@ impl SimulatedCluster {
     pub(crate) fn new(seed: u64, story: Story) -> Self {
         network_faults::clear();
         let mut chance = Chance::new(seed);
-        let settings = Settings::draw(&mut chance).with_initial_defaults(seed);
+        let settings = Settings::draw_for_groups(&mut chance, Mode::Beyond).with_initial_defaults(seed);
         let (low, high) = settings.delay_ms;
         let mut sim = turmoil::Builder::new()
             .rng_seed(chance.next())

@@ -1,11 +1,13 @@
 //! The best replica is promoted: never one of priority 0, and none that lost its link early while another was connected to the end. Of
 //! those that were, none has a better priority, or as good a one and more of the data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, FailoverKind, Group, NodeId};
+use cfgserver_model::{Address, FailoverKind, Group, IdentityPolicy, NodeId};
 use cfgserver_state::{Command, CommandOutcome, Regions, State};
 
+use super::exemptions::Exemption;
+use super::identity::is_reported;
 use super::old_data::known_gap_ms;
 use super::well::is_accepted;
 use super::{Invariant, Scene, leader};
@@ -27,6 +29,8 @@ pub(super) struct Chosen {
     tells_openings: bool,
     /// When instances failed as candidates: the leader passes them over for a while.
     failed: BTreeMap<Address, u64>,
+    /// Instances that were found under `identity strict`, which leaves them to an operator.
+    found_strictly: BTreeSet<Address>,
 }
 
 impl Invariant for Chosen {
@@ -41,6 +45,18 @@ impl Invariant for Chosen {
             let failover = before.group(*group).and_then(|group| group.failover.as_ref());
             self.failed
                 .extend(failover.map(|failover| (failover.candidate, scene.now())));
+        }
+        if let Fact::Committed { before, after, .. } = fact {
+            for group in after
+                .groups()
+                .filter(|group| group.config.identity == IdentityPolicy::Strict)
+            {
+                let found = group
+                    .members
+                    .keys()
+                    .filter(|address| before.group_at(**address).is_none());
+                self.found_strictly.extend(found);
+            }
         }
         let (leader, group, kind, candidate, before) = match fact {
             Fact::Opening {
@@ -113,6 +129,10 @@ impl Chosen {
         };
         for rival in rivals.filter(|rival| rival.address != chosen.address && !has_failed(rival)) {
             if !in_good_standing(scene, leader, group, rival, known_ms) || rival.lineage != chosen.lineage {
+                continue;
+            }
+            let is_left_to_operator = self.found_strictly.contains(&rival.address) && is_reported(scene, rival.address);
+            if Exemption::OperatorsCase.applies(scene, is_left_to_operator) {
                 continue;
             }
             // Failovers prefer one region, whatever speaks for an instance elsewhere.

@@ -1,5 +1,5 @@
 //! The four situations in which a rule is not enforced. Each is recognised by what happened in the world, and a sweep counts it. A seed
-//! that fits none of them shows a fault of the product.
+//! that fits none of them shows a fault of the product. Inside the fault model, only a race counts.
 
 use super::Scene;
 
@@ -23,6 +23,7 @@ pub(super) enum Exemption {
 impl Exemption {
     /// Counts the exemption if it applies, and returns whether it does.
     pub(super) fn applies(self, scene: &dyn Scene, applies: bool) -> bool {
+        let applies = applies && (self == Self::Race || !scene.keeps_model());
         if applies {
             scene.judges(match self {
                 Self::Race => "exemption: race",

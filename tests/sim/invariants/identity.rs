@@ -41,7 +41,7 @@ pub(super) fn shows_other_files(server: &Server) -> bool {
 }
 
 /// Whether `status` asks an operator to look at a member. This is a condition of an exemption, never its cause.
-pub(super) fn is_reported(scene: &dyn Scene, address: Address) -> bool {
+pub(crate) fn is_reported(scene: &dyn Scene, address: Address) -> bool {
     let address = address.to_string();
     scene.findings().iter().any(|finding| {
         ["quarantined", "promoted-elsewhere", "only-keys"].contains(&finding.kind.as_str())

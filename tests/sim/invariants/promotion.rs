@@ -102,7 +102,10 @@ impl Promotion {
         let has_keys = |(who, other): (usize, &Server)| {
             let is_candidate = other.alive() && other.was_in_sync && other.priority > 0 && other.home == instance.home;
             let is_member = state.group(group).is_some_and(|group| group.has_address(other.address));
-            is_candidate && is_member && fleet.keys(who) > 0 && !fleet.has_only_deleted_keys(who)
+            // What a stray master took after it had copied the empty primary is not the group's data. `last_copy` demands its report.
+            let is_from_before =
+                primary.is_none_or(|primary| fleet.origin_of_data(who) != fleet.origin_of_data(primary));
+            is_candidate && is_member && is_from_before && fleet.keys(who) > 0 && !fleet.has_only_deleted_keys(who)
         };
         let other = fleet
             .servers

@@ -113,9 +113,16 @@ fn has_ended(scene: &dyn Scene, group: &Group) -> bool {
     server.is_none_or(|server| !server.running || recorded.is_some_and(|run_id| run_id != server.run_id()))
 }
 
-/// Whether a node has lost its connection to the recorded process, or has been refused another.
+/// Whether a node has lost its connection to the recorded process, has been refused another, or is connected to the next process.
 fn has_noticed_end(scene: &dyn Scene, node: NodeId, group: &Group) -> bool {
     let recorded = group.primary_member().and_then(|member| member.run_id.as_ref());
+    let connected_at = scene.received(node, group.id, group.primary).connected_at;
+    let next = scene
+        .server_at(group.primary)
+        .filter(|server| Some(&server.run_id()) != recorded);
+    if next.is_some_and(|next| connected_at >= Some(next.started_at)) {
+        return true;
+    }
     scene.sighting(node, group.id, group.primary).is_some_and(|seen| {
         let is_other = seen.last_info.is_some_and(|info| Some(&info.run_id) != recorded);
         is_other || seen.refused || seen.link == LinkState::Disconnected

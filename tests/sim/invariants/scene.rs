@@ -43,6 +43,10 @@ pub(crate) trait Scene {
     fn settled_ms(&self) -> u64;
     /// Clients that listen for switches.
     fn listeners(&self) -> Vec<Listener>;
+    /// Whether the generator keeps the fault model.
+    fn keeps_model(&self) -> bool {
+        false
+    }
     /// A rule has something to judge.
     fn judges(&self, _rule: &'static str) {}
     /// Proxies, and what they believe.
@@ -77,6 +81,8 @@ pub(crate) trait Scene {
 /// The last replies of an instance to one node.
 #[derive(Clone, Default)]
 pub(crate) struct Received {
+    /// When the node last opened a connection.
+    pub(crate) connected_at: Option<u64>,
     /// When the last reply to PING arrived.
     pub(crate) pong_at: Option<u64>,
     /// The last INFO, and when it arrived.

@@ -98,7 +98,7 @@ pub(crate) fn lawful_wait_ms(scene: &dyn Scene, wall: Timestamp) -> u64 {
 fn running_replicas<'a>(scene: &'a dyn Scene, group: &'a Group) -> impl Iterator<Item = (Address, Index)> + 'a {
     let replicas = group.replicas();
     let replicas = replicas.filter_map(|(address, _)| Some((*address, scene.fleet().member(group, *address)?)));
-    replicas.filter(|(_, who)| scene.fleet().servers[*who].running)
+    replicas.filter(|(_, who)| scene.fleet().servers[*who].alive())
 }
 
 impl Well {
@@ -109,7 +109,7 @@ impl Well {
         if instance.running && self.needs_operator(scene, group, (group.primary, primary), primary) {
             return Ok(());
         }
-        if !instance.serves(scene.now()) {
+        if !instance.host_up || !instance.serves(scene.now()) {
             return match self.successor(scene, group, primary) {
                 None => Ok(()),
                 Some(who) => {
@@ -174,7 +174,7 @@ impl Well {
         });
         // A primary that was made a replica, and has kept its data, can have its role back.
         let has_its_data = !lost.is_stranger && !lost.was_overwritten && fleet.keys(primary) > 0;
-        let is_demoted = lost.running && has_its_data && !self.listed_at.contains_key(&(group.id, group.primary));
+        let is_demoted = lost.alive() && has_its_data && !self.listed_at.contains_key(&(group.id, group.primary));
         replicas.next().map(|(_, who)| who).or(is_demoted.then_some(primary))
     }
 

@@ -17,7 +17,7 @@ const FOR_EVER_MS: u64 = 1 << 40;
 pub(super) struct Ledger {
     serial: u64,
     /// The additions to `sum` and `log` that must be there.
-    added: BTreeSet<Bytes>,
+    pub(super) added: BTreeSet<Bytes>,
     /// When each value of `cart` and of the fields of `profile` was written.
     replaced: BTreeMap<&'static str, Vec<(Bytes, u64)>>,
     /// When each side has extended `session` last, and whether one has done so for ever.

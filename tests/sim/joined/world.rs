@@ -59,7 +59,7 @@ pub(super) struct Setup {
     /// The window of the rate limiter.
     pub(super) window_ms: u64,
     faults: Vec<Fault>,
-    skew_ms: [u64; 2],
+    pub(super) skew_ms: [u64; 2],
 }
 
 impl Setup {
@@ -197,11 +197,16 @@ impl World {
         }
     }
 
-    pub(super) fn run(&mut self) -> Result<(), String> {
-        let full = self.chance.index(2);
+    /// Gives one side its first keys, and starts a relay.
+    pub(super) fn begin(&mut self, full: usize) {
         (0..2).for_each(|at| self.start_noter(at));
         self.put_first_keys(full);
         self.calm(|world| world.processes.iter().any(|process| process.relay.is_some()));
+    }
+
+    pub(super) fn run(&mut self) -> Result<(), String> {
+        let full = self.chance.index(2);
+        self.begin(full);
         // Most runs begin behind the first filling.
         if self.chance.permille(800) {
             self.calm(Self::is_quiet);
@@ -232,6 +237,11 @@ impl World {
             };
             self.take_notes();
         }
+        self.end()
+    }
+
+    /// Lets everything come to rest, and checks the rules.
+    pub(super) fn end(&mut self) -> Result<(), String> {
         self.check_nothing_twice();
         self.calm(Self::is_quiet);
         // Every short time passes.
@@ -260,6 +270,22 @@ impl World {
         self.processes = processes;
     }
 
+    /// Lets the newest relay take a step.
+    pub(super) fn with_relay(&mut self, step: impl FnOnce(&mut Process, &mut Self)) {
+        self.start_relay_if_none();
+        let mut processes = std::mem::take(&mut self.processes);
+        step(processes.last_mut().unwrap(), self);
+        self.processes = processes;
+    }
+
+    /// A side fails over to a replica that lacks its last commands.
+    pub(super) fn fail_over(&mut self, at: usize, lost: usize) {
+        self.remove_relays();
+        self.go_back(at, self.servers[at].stream.len() - lost, "promoted");
+        self.losses += 1;
+        self.note_loss(true);
+    }
+
     fn start_relay_if_none(&mut self) {
         let has_requests = |process: &Process| process.requests.iter().any(|requests| !requests.is_empty());
         self.processes
@@ -284,7 +310,11 @@ impl World {
         ));
     }
 
-    fn take_notes(&mut self) {
+    pub(super) fn stop_noter(&mut self, at: usize) {
+        (self.noters[at], self.ledger.is_unordered) = (None, true);
+    }
+
+    pub(super) fn take_notes(&mut self) {
         for (at, (server, noter)) in self.servers.iter_mut().zip(&mut self.noters).enumerate() {
             let Some((noter, next)) = noter else { continue };
             let now = self.now + self.setup.skew_ms[at];
@@ -319,7 +349,7 @@ impl World {
             Fault::Cut => self.is_linked = false,
             Fault::OtherDecider => self.wish.decider = at,
             Fault::NoNoter if self.noters[at].is_none() => self.start_noter(at),
-            Fault::NoNoter => (self.noters[at], self.ledger.is_unordered) = (None, true),
+            Fault::NoNoter => self.stop_noter(at),
             Fault::Eviction => {
                 let keys = ["a", "b", "c"].map(bytes::Bytes::from);
                 // Only its own keeper can restore a mark.

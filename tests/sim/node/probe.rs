@@ -219,6 +219,7 @@ impl Node {
                 if let Some(known) = &mut probe.connections[slot as usize] {
                     known.end = Some((server, conn));
                 }
+                probe.received.connected_at = Some(core.now);
                 self.probe_turn(core, (id, address), ProbeEvent::Connected(slot));
             }
             Reached::Open { .. } | Reached::Refused => {

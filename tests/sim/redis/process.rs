@@ -1,6 +1,7 @@
 //! An instance's process ends, and another begins: what is kept on disk, and what nobody knows any more.
 
 use cfgserver_model::Address;
+use cfgserver_test_support::chance::Chance;
 
 use super::ledger::Content;
 use super::{Files, Fleet, Index, Replica};
@@ -148,7 +149,13 @@ impl Fleet {
     }
 
     /// Puts other data on the disk of a stopped instance: a copy of `source`, or keys that no instance has.
-    pub(crate) fn replace_with_stranger(&mut self, who: Index, source: Option<Index>, follows: Option<Address>) {
+    pub(crate) fn replace_with_stranger(
+        &mut self,
+        who: Index,
+        source: Option<Index>,
+        follows: Option<Address>,
+        chance: &mut Chance,
+    ) {
         let (lineage, offset, home) = match source {
             Some(source) => {
                 let server = &self.servers[source];
@@ -156,14 +163,13 @@ impl Fleet {
             }
             None => {
                 // Unrelated streams are not equally long.
-                let data = self.new_data_set(STRANGER_KEYS[(self.now % 5) as usize]);
+                let data = self.new_data_set(*chance.pick(&STRANGER_KEYS));
                 (data, 500_000 * u64::from(data), None)
             }
         };
         let own = Files::of(&format!("application-{}", self.now));
         let server = &mut self.servers[who];
-        // Not drawn: the stories of most seeds stay as they are.
-        server.files = match self.now % 4 {
+        server.files = match chance.index(4) {
             0 => Files::packaged(),
             1 => Files {
                 dir: own.dir,

@@ -34,6 +34,8 @@ pub(crate) enum Workload {
     Queue,
     /// Workers keep up: there is one key, or none.
     IdleQueue,
+    /// Workers take each job before any `INFO` can show it.
+    EmptyQueue,
     /// Rate limits and locks: every key expires within seconds.
     Expiring,
 }
@@ -48,6 +50,7 @@ impl Workload {
             Self::Queue if bytes.is_multiple_of(16) => (lasting + BATCH, volatile),
             Self::Queue => (lasting * 2 / 3, volatile),
             Self::IdleQueue => (u64::from(lasting == 0 && bytes.is_multiple_of(4)), volatile),
+            Self::EmptyQueue => (0, volatile),
             Self::Expiring => (0, volatile + 20),
         };
         Keys { lasting, volatile }

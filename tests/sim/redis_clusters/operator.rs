@@ -34,8 +34,8 @@ pub(super) struct Operator {
     config: RedisClusterConfig,
 }
 
-/// Starts the nodes of cfgserver, and all that happens to them.
-pub(super) fn begin(sim: &Sim) {
+/// Starts the nodes of cfgserver, and then all that happens to them.
+pub(super) fn begin<F: Future<Output = ()> + Send + 'static>(sim: &Sim, story: fn(Arc<Operator>) -> F) {
     NODES.into_iter().for_each(|node| sim.start_node(node));
     let config = sim.with(|world| {
         let spares = world.servers.iter().filter(|server| server.peers.is_empty());
@@ -54,10 +54,7 @@ pub(super) fn begin(sim: &Sim) {
         while !operator.apply(GroupMode::Manage).await {
             operator.sim.sleep(200).await;
         }
-        let (pausing, storming) = (operator.clone(), operator.clone());
-        operator.sim.spawn(None, async move { pausing.pauses().await });
-        operator.sim.spawn(None, async move { storming.storm().await });
-        operator.episodes().await;
+        story(operator.clone()).await;
         operator.end().await;
     });
 }
@@ -194,7 +191,10 @@ impl Operator {
         })
     }
 
-    async fn episodes(&self) {
+    pub(super) async fn episodes_and_faults(self: Arc<Self>) {
+        let (pausing, storming) = (self.clone(), self.clone());
+        self.sim.spawn(None, async move { pausing.pauses().await });
+        self.sim.spawn(None, async move { storming.storm().await });
         for _ in 0..self.sim.within(2, 4) {
             self.sim.linger(0, 3_000).await;
             let moves_slots = self.sim.with(|world| world.setup.moves_slots);

@@ -52,7 +52,7 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    fn draw(chance: &mut Chance) -> Self {
+    pub(super) fn draw(chance: &mut Chance) -> Self {
         let (shards, replicas) = *chance.pick(&[(3, 1), (3, 1), (3, 2), (3, 2), (4, 1), (5, 1)]);
         let moves_slots = chance.permille(400);
         let is_gentle = moves_slots && chance.permille(400);
@@ -116,9 +116,7 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, story: Story) -> Self {
-        let mut chance = Chance::new(seed);
-        let setup = Setup::draw(&mut chance);
+    pub(super) fn new(setup: Setup, chance: Chance, story: Story) -> Self {
         let mut world = Self {
             now: START,
             events: BTreeMap::from([((START, 0), Event::Tick)]),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use super::sweep::Sweep;
-use super::{Seeds, Simulator};
+use super::{History, Seeds, Simulator};
 use crate::record::Story;
 use crate::{SIMULATORS, confirmed_writes, full, groups, joined, redis_clusters, workloads};
 
@@ -35,10 +35,8 @@ struct Options {
     new: Option<u32>,
     #[arg(long, group = "job")]
     long: bool,
-    #[arg(long, requires = "seed", conflicts_with = "twice", default_value_t)]
-    variant: u64,
-    #[arg(long, requires = "seed", conflicts_with_all = ["twice", "variant"])]
-    variants: Option<u64>,
+    #[arg(long, group = "job", value_parser = find_history)]
+    history: Option<&'static History>,
     #[arg(long)]
     seconds: Option<u64>,
     #[arg(long)]
@@ -74,6 +72,31 @@ impl Options {
     }
 }
 
+fn find_history(name: &str) -> Result<&'static History, String> {
+    let all = || SIMULATORS.iter().flat_map(|simulator| simulator.histories);
+    let names = Vec::from_iter(all().map(|history| history.name)).join(", ");
+    let found = all().find(|history| history.name == name);
+    found.ok_or(format!("the histories are {names}"))
+}
+
+/// Prints the events of a history: with the first timing that gives an unexpected end, if there is one.
+fn play(history: &History) -> ExitCode {
+    let surprise = history.surprise();
+    let timing = surprise.as_ref().map_or(1, |(timing, _)| *timing);
+    let run = (history.run)(timing, Story::kept());
+    run.story.iter().for_each(|line| println!("{line}"));
+    match surprise {
+        Some((timing, why)) => {
+            println!("{}: FAILED with timing {timing}: {why}", history.name);
+            ExitCode::FAILURE
+        }
+        None => {
+            println!("{}: as expected: {:?}", history.name, run.result);
+            ExitCode::SUCCESS
+        }
+    }
+}
+
 fn random_seeds(count: u64) -> Seeds {
     let base = u64::from(getrandom::u32().unwrap()) * 1_000_000_000;
     println!("--seeds {}..{}", base + 1, base + count);
@@ -88,6 +111,9 @@ pub(crate) fn main() -> ExitCode {
             return ExitCode::from(USAGE_ERROR);
         }
     };
+    if let Some(history) = options.history {
+        return play(history);
+    }
     let simulators = options.simulators();
     #[cfg(feature = "mutations")]
     if options.mutations.is_requested() {
@@ -111,20 +137,10 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn replay(simulator: &Simulator, seed: u64, options: &Options) -> Result<(), String> {
-    if let Some(count) = options.variants {
-        let fault = |variant| (simulator.run)(seed, Story::default().in_variant(variant)).result.err();
-        let failed = (1..=count).filter_map(|variant| Some(format!("--variant {variant}: {}", fault(variant)?)));
-        let failed = Vec::from_iter(failed);
-        return if failed.is_empty() {
-            Ok(())
-        } else {
-            Err(failed.join("\n"))
-        };
-    }
     let run = if options.twice {
         simulator.run_and_replay(seed)
     } else {
-        (simulator.run)(seed, Story::kept().in_variant(options.variant))
+        (simulator.run)(seed, Story::kept())
     };
     run.story.iter().for_each(|line| println!("{line}"));
     run.result

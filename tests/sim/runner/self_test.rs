@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::sweep::Sweep;
-use super::{Run, Seeds, Simulator};
+use super::{History, Run, Seeds, Simulator};
 use crate::panics;
 use crate::record::{Coverage, Story};
 
@@ -15,6 +15,7 @@ pub(super) const TESTS: &[(&str, fn())] = &[
     ("a long sweep must reach the rare goals", rare_goal),
     ("a panic fails its seed", panicking_seed),
     ("a replay that differs fails", nondeterminism),
+    ("a history fails unless it ends as expected", history),
 ];
 
 const REACHES_COMMON: u64 = 7;
@@ -32,6 +33,7 @@ const TOY: Simulator = Simulator {
     shares: &[],
     long_sweep: 100,
     run,
+    histories: &[],
 };
 
 fn run(seed: u64, _: Story) -> Run {
@@ -88,6 +90,27 @@ fn panicking_seed() {
         why.contains("toy --seed 1000: panicked") && why.contains("boom"),
         "{why}"
     );
+}
+
+fn history() {
+    let surprise = |fails_with, run| {
+        History {
+            name: "toy",
+            fails_with,
+            run,
+        }
+        .surprise()
+        .map(|(timing, _)| timing)
+    };
+    let always: fn(u64, Story) -> Run = |_, story| run(PANICS, story);
+    assert_eq!(surprise(Some("panicked"), always), None);
+    assert_eq!(surprise(Some("another invariant"), always), Some(1));
+    assert_eq!(surprise(None, always), Some(1));
+    assert_eq!(
+        surprise(Some("panicked"), |timing, story| run(PANICS - 1 + timing, story)),
+        Some(2)
+    );
+    assert_eq!(surprise(None, run), None);
 }
 
 fn nondeterminism() {

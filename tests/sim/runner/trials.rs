@@ -3,8 +3,8 @@
 use libtest_mimic::{Failed, Trial};
 
 use super::sweep::Sweep;
-use super::{Simulator, self_test, simulation_thread};
-use crate::{SIMULATORS, expected_failures};
+use super::{History, Simulator, self_test, simulation_thread};
+use crate::SIMULATORS;
 
 pub(crate) fn all() -> Vec<Trial> {
     // Simulated time does not care how slowly it passes, but the real processes of other tests do.
@@ -17,14 +17,12 @@ pub(crate) fn all() -> Vec<Trial> {
             test_in_thread(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
             test_in_thread(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
+        for history in simulator.histories {
+            let kind = history.fails_with.map_or("history", |_| "expected_failure");
+            let test = format!("{kind}_{}", history.name.replace('-', "_"));
+            trials.push(test_in_thread(name(&test), || check_history(history)));
+        }
     }
-    trials.extend(expected_failures::ALL.iter().map(|known| {
-        let name = format!(
-            "sim::{}::expected_failure_{}_{}",
-            known.simulator.name, known.seed, known.variant
-        );
-        test_in_thread(name, || Ok(known.check()?))
-    }));
     trials.extend(self_test::TESTS.iter().map(|test| trial("runner", *test)));
     trials.extend(crate::full::model_tests().map(|test| trial("full::model", test)));
     trials
@@ -52,8 +50,23 @@ fn sweep(simulator: &Simulator) -> Result<(), Failed> {
     Ok(sweep.judge(&report)?)
 }
 
+fn read_page(name: &str) -> std::io::Result<String> {
+    std::fs::read_to_string(format!("{}/../../docs/internals/{name}", env!("CARGO_MANIFEST_DIR")))
+}
+
+fn check_history(history: &History) -> Result<(), Failed> {
+    if let Some((_, why)) = history.surprise() {
+        return Err(format!("scripts/sim --history {}: {why}", history.name).into());
+    }
+    let is_listed = read_page("known-limits.md")?.contains(&format!("`{}`", history.name));
+    if is_listed != history.fails_with.is_some() {
+        return Err("docs/internals/known-limits.md must name the expected failures, and no other history".into());
+    }
+    Ok(())
+}
+
 fn check_manual(simulator: &Simulator) -> Result<(), Failed> {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/testing.md"))?;
+    let manual = read_page("testing.md")?;
     let (name, command) = (simulator.name, simulator.command);
     let (fixed, long) = (simulator.fixed_seeds().count(), simulator.long_sweep);
     let row = format!("| `{name}` | `{command}` | {fixed} | {long} |");

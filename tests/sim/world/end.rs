@@ -16,7 +16,7 @@ const EXCUSED_MS: u64 = 30_000;
 const CRASH_MS: u64 = 3_000;
 /// The promised time without writes after hosts have failed for good, beyond down-after.
 const FOR_GOOD_MS: u64 = 10_000;
-/// How often the operator of a group with `confirming-replicas` reads `status`, beyond the fault model.
+/// How often an operator reads `status`, beyond the fault model.
 const OPERATOR_MS: u64 = 20_000;
 /// How often that is looked at.
 pub(super) const LOOK_MS: u64 = 200;
@@ -52,6 +52,7 @@ impl Simulation {
             .lawful_ms
             .max(lawful_wait_ms(&stage, wall.unwrap_or_default()));
         let limit = QUIET_MS + started_ms + self.quiet.lawful_ms;
+        let operator_ms = self.operator_arrives_ms(limit);
         let judged = self.core.judged.borrow().clone();
         let well = self.invariants.all_is_well(&stage);
         let is_excused = *self.core.judged.borrow() != judged;
@@ -68,17 +69,32 @@ impl Simulation {
                 self.finished = true;
                 self.check_histories()
             }
-            Err(_) if waited < limit => {
-                let has_operator = self.core.settings.confirming > 0 && self.core.settings.mode == Mode::Beyond;
-                if has_operator && waited.is_multiple_of(OPERATOR_MS) {
-                    let group = stage.state().groups().next().cloned();
-                    let complaint = group.and_then(|group| stage.complaint(&group));
-                    self.follow_advice(&complaint.unwrap_or_default());
+            Err(_) if waited < limit || operator_ms.is_some_and(|ms| waited < ms + QUIET_MS) => {
+                if operator_ms.is_some_and(|ms| waited >= ms) && waited.is_multiple_of(OPERATOR_MS) {
+                    self.follow_status();
                 }
                 self.core.after(LOOK_MS, Event::Look);
                 Ok(())
             }
             Err(why) => Err(format!("{} s after the last fault: {why}", waited / 1_000)),
+        }
+    }
+
+    /// How long after the faults an operator starts to run what `status` prints. With `confirming-replicas` the manual has the group wait
+    /// for that; any other group first gets its time to recover alone.
+    fn operator_arrives_ms(&self, limit_ms: u64) -> Option<u64> {
+        let settings = &self.core.settings;
+        let ms = if settings.confirming > 0 { 0 } else { limit_ms };
+        (settings.mode == Mode::Beyond).then_some(ms)
+    }
+
+    /// An operator runs the commands that `status` prints.
+    pub(crate) fn follow_status(&mut self) {
+        let findings = Vec::from_iter(self.stage().findings().into_iter().map(|finding| finding.text)).join("\n");
+        for group in self.core.log.state().groups() {
+            let complaint = self.stage().complaint(group).unwrap_or_default();
+            self.core.tell("status", || format!("{complaint}; {findings:?}"));
+            self.follow_advice(group.name.as_str(), &format!("{complaint}\n{findings}"));
         }
     }
 

@@ -7,7 +7,7 @@ use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Address, Group, GroupId, Instant, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
-use super::group_name;
+use super::{Simulation, group_name};
 use crate::clients::Clients;
 use crate::core::Core;
 use crate::faults::Mode;
@@ -16,10 +16,20 @@ use crate::node::Node;
 use crate::redis::Fleet;
 
 /// The parts of the world that a rule looks at.
-pub(super) struct Stage<'a> {
+pub(crate) struct Stage<'a> {
     pub(super) core: &'a Core,
     pub(super) nodes: &'a [Node],
     pub(super) clients: &'a Clients,
+}
+
+impl Simulation {
+    pub(crate) const fn stage(&self) -> Stage<'_> {
+        Stage {
+            core: &self.core,
+            nodes: self.nodes.as_slice(),
+            clients: &self.clients,
+        }
+    }
 }
 
 impl Stage<'_> {
@@ -108,6 +118,10 @@ impl Scene for Stage<'_> {
 
     fn settled_ms(&self) -> u64 {
         self.core.settled_ms()
+    }
+
+    fn keeps_model(&self) -> bool {
+        self.core.settings.mode != Mode::Beyond
     }
 
     fn judges(&self, rule: &'static str) {

@@ -13,10 +13,10 @@ use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, ReplicatedMember
 
 use super::group_name;
 use crate::core::{Core, START};
-use crate::faults::Mode;
 use crate::log::Members;
 use crate::node::{WALL, peer};
 use crate::redis::{Replica, Server};
+use crate::settings::Work;
 use crate::{keepers, pool};
 
 /// Instances without a group, for each group; and the last part of the first one's address.
@@ -34,7 +34,7 @@ pub(crate) fn make_instances(core: &mut Core) {
             server.version = core.settings.version;
             // Some are farther away than others: who has most of the data is a question.
             server.lag_ms = core.settings.lag_ms * if member == 1 { 4 } else { 1 };
-            server.sync_ms = core.settings.copy_ms();
+            server.sync_ms = core.settings.sync_ms;
             server.load_ms = core.settings.load_ms;
             server.appends = core.settings.appends;
             server.offset = 1_000;
@@ -46,21 +46,22 @@ pub(crate) fn make_instances(core: &mut Core) {
                     .then(|| format!("{}.test", server.name.to_lowercase()));
             }
             server.started_at = START - 1_000_000;
-            server.no_config_file = core.chance.permille(60);
-            server.no_config_command = core.chance.permille(40);
-            // Who takes one away may take others. Not drawn: the stories of most seeds stay as they are.
-            server.no_pause_command = server.no_config_command && !server.no_config_file;
+            if core.settings.has_odd_instances {
+                server.no_config_file = core.chance.permille(60);
+                server.no_config_command = core.chance.permille(40);
+                server.no_pause_command = server.no_config_command && core.chance.permille(900);
+            }
             if core.settings.confirming > 0 {
                 // The setting needs CONFIG, and a configuration file that can be written unless `cfgserver run` starts the instance.
                 core.fleet.shows_lag = true;
                 (server.no_config_command, server.no_pause_command) = (false, false);
-                server.no_config_file = core.settings.is_supervised();
+                server.no_config_file = core.settings.is_supervised;
             }
             if core.settings.syncs_always {
                 server.settings.insert("appendfsync".to_owned(), "always".to_owned());
             }
             if member > 1 && core.chance.permille(80) {
-                let lowest = u32::from(core.settings.mode != Mode::Beyond);
+                let lowest = u32::from(!core.settings.has_odd_instances);
                 server.priority = *core.chance.pick(&[lowest, 10, 200]);
             }
             if let Some((address, index)) = primary {
@@ -76,7 +77,7 @@ pub(crate) fn make_instances(core: &mut Core) {
                 primary = Some((address, index));
             }
         }
-        if core.settings.moves_groups() || core.settings.splits_group() {
+        if core.settings.work.moves_groups() || core.settings.splits_group() {
             make_spares(core, ordinal);
         }
     }
@@ -91,7 +92,7 @@ fn make_spares(core: &mut Core, ordinal: usize) {
         let mut server = Server::new(format!("{letter}{spare}"), address, None, lineage);
         server.version = core.settings.version;
         server.lag_ms = core.settings.lag_ms;
-        server.sync_ms = core.settings.copy_ms();
+        server.sync_ms = core.settings.sync_ms;
         server.load_ms = core.settings.load_ms;
         server.appends = core.settings.appends;
         server.started_at = START - 1_000_000;
@@ -105,12 +106,13 @@ fn make_spares(core: &mut Core, ordinal: usize) {
 /// What the cluster knows before the first event.
 pub(super) fn found(core: &mut Core) {
     found_groups(core);
-    if core.settings.has_regions() {
+    if core.settings.has_regions {
         found_regions(core);
     }
-    let request = match core.settings.splits_group() {
-        true => Some(pool::request(false)),
-        false => has_pool(core).then(|| pool_request(core.settings.groups.len(), 1)),
+    let request = match core.settings.work {
+        Work::Split => Some(pool::request(false)),
+        Work::Pool => Some(pool_request(core.settings.groups.len(), 1)),
+        _ => None,
     };
     if let Some(request) = request {
         core.found(apply_first(&core.log.state(), &request), WALL + START);
@@ -262,12 +264,6 @@ fn name_members(core: &mut Core, name: &GroupName, wall: u64) {
     core.found(Command::Share { settings }, wall);
     let (group, on) = (group.id, core.log.state().group(group.id).unwrap().version);
     core.found(Command::Name { group, on, hosts }, wall);
-}
-
-/// In some worlds the groups are the servers of a pool; there they cannot be removed. Not drawn: the stories of the other
-/// seeds stay as they are.
-fn has_pool(core: &Core) -> bool {
-    core.settings.sync_ms == 20
 }
 
 /// What an operator sends to have all groups in one pool, the first one with this weight. With an even one, instances also get a

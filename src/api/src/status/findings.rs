@@ -270,13 +270,17 @@ impl<'a> GroupIssues<'a> {
     }
 
     fn only_keys(&self) -> Option<Finding> {
-        let text = match self.only_keys.as_slice() {
-            [(address, group, keys)] => format!(
-                "has {} but the primary of {group} is empty, so it is left untouched. To promote it: cfgserver failover {}",
-                count(*keys, "key"),
-                shell::operand_with(group, &format!("--allow-old-data {}", shell::option("--to", address)))
-            ),
-            _ => "have keys but their primaries are empty: cfgserver status GROUP".to_owned(),
+        let (address, group, keys) = self.only_keys.iter().max_by_key(|(.., keys)| *keys)?;
+        let command = shell::operand_with(group, &format!("--allow-old-data {}", shell::option("--to", address)));
+        let text = if self.only_keys.len() == 1 {
+            format!(
+                "has {} but the primary of {group} is empty, so it is left untouched. To promote it: cfgserver failover {command}",
+                count(*keys, "key")
+            )
+        } else {
+            format!(
+                "have keys but their primaries are empty, so they are left untouched. To promote the fullest: cfgserver failover {command}"
+            )
         };
         let addresses = self.only_keys.iter().map(|(address, ..)| address);
         let brief = |number| {

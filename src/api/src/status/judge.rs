@@ -1,7 +1,6 @@
 //! Assesses a group's health: whether it has a primary and a replica eligible for promotion. Uses
 //! the planner's own functions.
 
-use cfgserver_model::text::shell;
 use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::Tally;
@@ -9,6 +8,7 @@ use cfgserver_failover::planner::{
     FailoverBlocker, Ineligible, PlannerInput, PlannerState, Selection, SelectionPurpose, failover_blocker,
     has_candidate, recovery_advice, select,
 };
+use cfgserver_model::text::{count, shell};
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
 
@@ -201,7 +201,7 @@ fn why_not_replaced(
         _ if group.failover.is_some() => "a failover is in progress".to_owned(),
         Some(FailoverBlocker::NoGoodReplica) => match selection.countdown(sources.times.log) {
             Some(when) => format!("failover {when}: {}", against_replicas(selection)),
-            None => against_replicas(selection),
+            None => against_replicas(selection) + &with_unproven_copy(group, seen, selection).unwrap_or_default(),
         },
         // With all instances down, report the replicas: they are what needs repair, not the failover backoff.
         Some(FailoverBlocker::Braked(_)) if all_are_down => against_replicas(selection),
@@ -227,6 +227,27 @@ fn with_former_primary(sources: &StatusInput<'_>, group: &Group) -> Option<Strin
     let arguments = shell::operand_with(&group.name, "--allow-old-data");
     Some(format!(
         "{former} has the data from when the group was split: cfgserver failover {arguments}"
+    ))
+}
+
+/// Returns advice for a group whose only keys are on replicas that the nodes have never seen in sync, as after a restore from an old
+/// backup. Only an operator can tell whether those keys are the group's.
+fn with_unproven_copy(group: &Group, seen: &BTreeMap<Address, Sighting>, selection: &Selection) -> Option<String> {
+    if selection.replicas_with_data > 0 {
+        return None;
+    }
+    let unproven = selection
+        .ineligible
+        .iter()
+        .filter(|(_, why)| **why == Ineligible::NeverInSync);
+    let infos = unproven.filter_map(|(address, _)| Some((address, seen.get(address)?.last_info.as_deref()?)));
+    let with_keys = infos.filter(|(_, info)| info.keys > 0);
+    let (address, info) = with_keys.max_by_key(|(_, info)| info.data_offset())?;
+    let options = format!("--allow-old-data {}", shell::option("--to", address));
+    Some(format!(
+        "; {address} has {}. If that is the group's data: cfgserver failover {}",
+        count(info.keys, "key"),
+        shell::operand_with(&group.name, &options)
     ))
 }
 

@@ -1,6 +1,7 @@
 //! What goes wrong with instances.
 
 use cfgserver_model::Address;
+use cfgserver_test_support::chance::Chance;
 
 use super::Instances;
 use crate::redis::Index;
@@ -108,6 +109,7 @@ impl Instances {
         self.crash(who);
         let mut stage = self.stage();
         stage.tell(who, "a stranger takes its address");
-        stage.fleet.replace_with_stranger(who, source, follows);
+        let mut chance = Chance::new(stage.clock());
+        stage.fleet.replace_with_stranger(who, source, follows, &mut chance);
     }
 }
