@@ -181,8 +181,8 @@ fn was_connected_to_the_end(scene: &dyn Scene, group: &Group, replica: &Server) 
 fn in_good_standing(scene: &dyn Scene, leader: NodeId, group: &Group, server: &Server, known_ms: u64) -> bool {
     let (now, address): (u64, Address) = (scene.now(), server.address);
     let has_keys = scene.fleet().at(address).is_some_and(|who| scene.fleet().keys(who) > 0);
-    // Without replication ids, the nodes have to see a new process in sync themselves.
-    let shows_it = !server.version.starts_with('2') || server.starts == 1;
+    // Without replication ids, the nodes have to see a new process, or a new copy, in sync themselves.
+    let shows_it = !server.version.starts_with('2') || server.starts == 1 && server.last_full_sync.is_none();
     let is_copy = is_accepted(group, server) && has_keys && server.was_in_sync && shows_it && !server.is_stranger;
     let able = server.alive() && !server.hung(now) && !server.loading(now) && server.priority != 0;
     let cut_off = server.link_lost_at.is_some_and(|at| LOST_MS.contains(&(now - at)));
