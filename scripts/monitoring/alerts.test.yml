@@ -173,3 +173,28 @@ tests:
           - {value: 1, labels: 'ALERTS{alertname="CfgserverCannotFailOver", alertstate="firing", job="a", kind="leader-stuck", severity="critical"}'}
           - {value: 1, labels: 'ALERTS{alertname="CfgserverCannotFailOver", alertstate="firing", job="a", kind="quorum-too-high", severity="critical"}'}
           - {value: 1, labels: 'ALERTS{alertname="CfgserverProtectionDiffers", alertstate="firing", job="a", kind="protection-differs", severity="warning"}'}
+  - name: each incident of a group that lasts raises one alert, and a single reading none
+    interval: 15s
+    input_series:
+      - {series: 'cfgserver_raft_is_leader{job="a", instance="1"}', values: "1x30"}
+      - {series: 'cfgserver_raft_is_leader{job="b", instance="2"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="b", instance="2", kind="primary-silent"}', values: "1 stale"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="primary-silent"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="primary-loading"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="writes-to-replica"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="refuses-nodes"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="cannot-rejoin"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="replica-stuck"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="missing-users"}', values: "1x30"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing", job="b"}', eval_time: 1m30s, exp_samples: []}
+      - expr: 'sum by (alertname, kind) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - {value: 1, labels: '{alertname="RedisClientsFail", kind="primary-silent"}'}
+          - {value: 1, labels: '{alertname="RedisClientsFail", kind="primary-loading"}'}
+          - {value: 1, labels: '{alertname="RedisClientsFail", kind="writes-to-replica"}'}
+          - {value: 1, labels: '{alertname="RedisClientsFail", kind="refuses-nodes"}'}
+          - {value: 1, labels: '{alertname="CfgserverProblem", kind="cannot-rejoin"}'}
+          - {value: 1, labels: '{alertname="CfgserverProblem", kind="replica-stuck"}'}
+          - {value: 1, labels: '{alertname="CfgserverProblem", kind="missing-users"}'}

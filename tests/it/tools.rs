@@ -1,6 +1,7 @@
 //! The subcommands for operators, the manual, and compatibility with earlier releases.
 
 mod apply;
+mod first_day;
 mod history;
 mod import;
 mod interface;

@@ -35,6 +35,7 @@ mod joined;
 mod keeper;
 mod last_lookup;
 mod legacy_proxy;
+mod local;
 mod lost;
 mod maintenance;
 mod metrics;

@@ -4,6 +4,7 @@
 //! ```text
 //! replicated state \  judge, hosts   health of each group and host
 //! sightings        /  findings       problems and notes, worst first
+//!                     incidents      what fails clients or the next failover, with cause and remedy
 //!                     nodes          findings about nodes
 //!                     recent         recent incidents, possibly over
 //!                     self_check     problems that a node reports about itself
@@ -30,10 +31,12 @@ mod gathered;
 mod group;
 mod groups;
 mod hosts;
+mod incidents;
 mod joined;
 mod judge;
 mod keepers;
 mod lag;
+mod last_switch;
 mod load;
 mod map;
 mod nodes;
@@ -46,13 +49,16 @@ mod redis_settings;
 mod regions;
 mod requests;
 mod self_check;
+mod stuck_replicas;
 mod survey;
+mod suspects;
 mod whole;
 mod write_refusals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cfgserver_failover::planner::Ineligible;
 use cfgserver_model::{Address, ClockReading, Group, Instant, Sighting, Sightings};
 use cfgserver_protocol::NodeStatus;
 use cfgserver_state::State;
@@ -66,6 +72,7 @@ pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, Server
 pub use groups::{GroupFilter, GroupList, GroupStateFilter, ListedGroup};
 pub use keepers::KEEPER_KIND_PREFIX;
 pub use lag::{ReplicaRow, ReplicationLag, ReplicationState, ScannedReplica};
+pub use last_switch::LastSwitch;
 pub use load::{Load, LoadHistory, LoadReport, LoadScope};
 pub use map::MapCache;
 pub use proxies::{ProxyPool, ProxyRow};
@@ -88,6 +95,9 @@ pub struct StatusInput<'a> {
     /// Whether the snapshot may reveal which user made a change.
     pub shows_user_names: bool,
 }
+
+/// The advice at the end of each reason that `--allow-old-data` overrides.
+pub const OLD_DATA_HINT: &str = Ineligible::OLD_DATA_HINT;
 
 /// Number of groups read per lock of the sightings.
 const GROUPS_PER_BATCH: usize = 50;

@@ -10,6 +10,7 @@ mod switch_counts;
 use std::sync::Arc;
 
 use cfgserver_maintenance::rollout::SettingsReport;
+use cfgserver_model::access::LocalKey;
 use cfgserver_model::access::LoggedDenial;
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{AnnounceMode, ClockReading, Instant, Node, NodeId, Revision, Sightings};
@@ -135,6 +136,10 @@ pub trait Files: Send + Sync {
     /// human-readable message.
     fn lost_writes(&self, _file: &str, _offset: u64) -> Result<Vec<u8>, String> {
         Err("this node has saved none".to_owned())
+    }
+    /// Returns the node's data directory, and the local key in it.
+    fn local_key(&self) -> Option<(&str, &LocalKey)> {
+        None
     }
 }
 

@@ -8,11 +8,13 @@ use cfgserver_ctl::changes::{
 };
 use cfgserver_ctl::fleet_file::{self, ApplyOptions, PlanOptions};
 use cfgserver_ctl::status::{self, StatusOptions, StatusView};
+use cfgserver_io::complain;
 use cfgserver_model::DurationMs;
+use cfgserver_model::text::shell;
 use clap::{Args, Subcommand};
 
 use crate::nodes::{MutationArgs, NodesArgs, OperatorArgs, QueryArgs, invocation_with_nodes, nodes, operator};
-use crate::{EnvVars, Invocation, UsageError};
+use crate::{EXIT_OK, EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = "\
 Examples:
@@ -54,6 +56,13 @@ pub(super) struct ChangesArgs {
 
 pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let wanted = match line.word.as_deref() {
+        Some("pause") if line.group.is_some() => {
+            return Err(UsageError::misused(format!(
+                "maintenance is paused for all groups or none: leave out the name. To disable the automatic failover of one group: \
+                 cfgserver group pause {}",
+                shell::operand(line.group.unwrap_or_default())
+            )));
+        }
         Some("pause") => ChangesAction::Pause(line.pause_ms),
         _ if line.pause_ms.is_some() => return Err(UsageError::misused("--for can only be used with pause")),
         Some("resume") => match line.group {
@@ -77,11 +86,35 @@ pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, 
         },
     };
     let (dry_run, json) = (line.dry_run, line.json);
+    let then_watched = match &wanted {
+        ChangesAction::Show { .. } => {
+            if dry_run {
+                complain!("cfgserver: --dry-run has no effect without pause, resume or cancel");
+            }
+            None
+        }
+        _ if !line.watch => None,
+        _ if dry_run => {
+            complain!("cfgserver: --watch has no effect with --dry-run");
+            None
+        }
+        ChangesAction::Pause(_) => {
+            complain!("cfgserver: --watch has no effect with pause");
+            None
+        }
+        ChangesAction::Resume => Some(None),
+        ChangesAction::ResumeGroup(group) | ChangesAction::Cancel(group) => Some(Some(group.clone())),
+    };
     let options = cfgserver_ctl::manage::ChangeOptions { dry_run, json };
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.nodes, variables)?;
     Ok(invocation_with_nodes(nodes, move |nodes| {
-        changes::run(&wanted, &options, &operator, nodes)
+        let code = changes::run(&wanted, &options, &operator, nodes)?;
+        let Some(group) = then_watched.filter(|_| code == EXIT_OK) else {
+            return Ok(code);
+        };
+        let printing = ChangesOutput::Watch;
+        changes::run(&ChangesAction::Show { group, printing }, &options, &operator, nodes)
     }))
 }
 

@@ -78,6 +78,7 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
         initial_password_file: layer.initial_password_file,
         initial_admin_hash: layer.initial_admin_hash,
         initial_maintenance: layer.initial_maintenance == Some(YesNo::Yes),
+        initial_protect_local: layer.initial_protect_local == Some(YesNo::Yes),
         initial_defaults: layer.initial_defaults.unwrap_or_default(),
         log_level: layer.log_level.unwrap_or_default(),
         log_format: layer.log_format.unwrap_or_default(),

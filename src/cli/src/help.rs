@@ -84,8 +84,9 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver balance", &["rebalance"]),
     ("cfgserver region takeover REGION", &["takeover"]),
     ("cfgserver maintenance cancel GROUP", &["abort", "cancel"]),
-    ("cfgserver maintenance pause", &["pause"]),
-    ("cfgserver maintenance resume", &["continue", "resume", "unpause"]),
+    ("cfgserver group pause GROUP", &["pause"]),
+    ("cfgserver group resume GROUP", &["resume", "unpause"]),
+    ("cfgserver maintenance resume", &["continue"]),
     ("cfgserver history", &["audit", "events", "log", "logs"]),
     ("cfgserver plan FILE", &["diff"]),
     ("cfgserver import FILE", &["migrate", "sentinel"]),
@@ -98,7 +99,7 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver group remove GROUP", &["delete", "remove", "rm"]),
     ("cfgserver group set GROUP KEY=VALUE", &["set"]),
     ("cfgserver user list", &["acl", "users"]),
-    ("cfgserver reset-password", &["passwd", "password"]),
+    ("cfgserver user password NAME", &["passwd", "password"]),
     ("cfgserver group add GROUP HOST:PORT", &["add", "monitor"]),
 ];
 

@@ -22,7 +22,7 @@ The cluster is protected, saves lost writes and has maintenance enabled. Its gro
 do by default: see initial-defaults in the configuration.
 
 Examples:
-  cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3
+  cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3 --protect-local
   cfgserver init --peers 127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381   # a trial on this machine
 
 Exit codes: 0 written, 1 refused or failed, 64 invalid command line.";
@@ -41,6 +41,12 @@ pub(super) struct InitArgs {
     /// Folder for the files
     #[arg(long, value_name = "FOLDER", default_value = "cfgserver-cluster")]
     dir: PathBuf,
+    /// Make the accounts on the nodes' hosts read-only until they log in, except root. Otherwise each is an administrator
+    #[arg(long)]
+    protect_local: bool,
+    /// Port of the web UI and the metrics. Choose another if redis_exporter runs on a node's host [default: 9121; none in a trial]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    http_port: Option<u16>,
 }
 
 /// The files of a new cluster, by name.
@@ -79,12 +85,21 @@ impl InitArgs {
     /// Returns one configuration for all hosts, or one for each node of a trial.
     fn node_files(&self, folder: &Path, admin: &PasswordHash) -> anyhow::Result<Files> {
         let addresses = &self.peers.addresses;
+        let local = if self.protect_local {
+            "initial-protect-local = \"yes\"\n"
+        } else {
+            ""
+        };
+        ensure!(
+            addresses.values().all(|peer| Some(peer.port) != self.http_port),
+            "--http-port must differ from the port of the peers"
+        );
         let config = |own: String, secret: &Path, data: &Path| {
             format!(
                 "# See man cfgserver-serve.\n{own}cluster-secret-file = {}\ndata-dir = {}\nlost-writes-dir = {}\n\n\
                  # These apply only when the cluster is created.\n\
                  protect-new-cluster = \"yes\"\ninitial-maintenance = \"yes\"\ninitial-defaults = \"{}\"\n\
-                 initial-admin-hash = \"{}\"\n",
+                 initial-admin-hash = \"{}\"\n{local}",
                 quoted(secret.join(SECRET_FILE).display()),
                 quoted(data.display()),
                 quoted(data.join("lost-writes").display()),
@@ -101,7 +116,11 @@ impl InitArgs {
         if self.is_trial() {
             let of_node = |(id, address): (&u64, &HostPort)| {
                 let listen = host_port(address.ip().map_or("127.0.0.1", |_| &address.host), address.port);
-                let own = format!("node-id = {id}\npeers = \"{}\"\nlisten = \"{listen}\"\n", self.peers);
+                let mut own = format!("node-id = {id}\npeers = \"{}\"\nlisten = \"{listen}\"\n", self.peers);
+                // The nodes of a trial share one machine, so only the first gets the port.
+                if let Some(port) = self.http_port.filter(|_| addresses.keys().next() == Some(id)) {
+                    own += &format!("http-listen = \"{}\"\n", host_port(&listen.host, port));
+                }
                 (
                     format!("node-{id}.toml"),
                     config(own, folder, &folder.join(format!("data-{id}"))),
@@ -124,7 +143,7 @@ impl InitArgs {
             "peers = {}\nlisten = \"{}\"\nhttp-listen = \"{}\"\n",
             quoted(Vec::from_iter(addresses.values().map(ToString::to_string)).join(",")),
             host_port(any, port),
-            host_port(any, HTTP_PORT)
+            host_port(any, self.http_port.unwrap_or(HTTP_PORT))
         );
         Ok(vec![(
             NODE_FILE.to_owned(),
@@ -167,7 +186,7 @@ impl InitArgs {
             "\nCopy {NODE_FILE} and {SECRET_FILE} to {hosts}. On each, as root:\n\n    \
              install -m 640 -g cfgserver {NODE_FILE} {SECRET_FILE} {PACKAGE_FOLDER}/\n    \
              systemctl enable --now --no-block cfgserver\n\n\
-             Then, on any of them:\n\n    cfgserver group add NAME HOST:PORT\n\n\
+             Then, on any of them, as root:\n\n    cfgserver group add NAME HOST:PORT\n\n\
              To manage the cluster from another machine, as the user admin:\n\n    \
              install -D -m 600 -t ~/.config/cfgserver {} {}\n",
             path(client_file::NAME),
@@ -207,7 +226,13 @@ mod tests {
 
     fn init(peers: &str, dir: &Path) -> anyhow::Result<u8> {
         let (peers, dir) = (peers.parse().unwrap(), dir.to_owned());
-        InitArgs { peers, dir }.run()
+        InitArgs {
+            peers,
+            dir,
+            protect_local: false,
+            http_port: None,
+        }
+        .run()
     }
 
     #[test]

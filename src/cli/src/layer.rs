@@ -100,6 +100,9 @@ layer! {
         /// Enable maintenance in a new cluster, without cfgserver maintenance resume [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub initial_maintenance: Option<YesNo>,
+        /// In a new cluster, make the accounts on the nodes' hosts read-only too, as cfgserver user protect-local does [default: no]
+        #[arg(long, value_name = "YES|NO")]
+        pub initial_protect_local: Option<YesNo>,
         /// Default down-after-milliseconds and refused-after-milliseconds for the groups of a new cluster. Ignored once the
         /// cluster exists [default: 30000 and 0]
         #[arg(long, value_name = "KEY=VALUE,...")]
@@ -348,6 +351,7 @@ mod tests {
                 | "protected"
                 | "protect-new-cluster"
                 | "initial-maintenance"
+                | "initial-protect-local"
                 | "deny-scripts-reconfig"
                 | "tls-auth-clients"
                 | "tls-peers" => "yes",

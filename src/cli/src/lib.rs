@@ -10,6 +10,7 @@ mod backup;
 mod changes;
 mod check;
 mod client_file;
+mod completions;
 mod error;
 mod file;
 mod fleet;
@@ -285,7 +286,7 @@ pub fn read(
         CliSubcommand::Recover(options) => Ok(Invocation::tool(move || recovery::recover(&options))),
         CliSubcommand::ResetPassword(line) => reset_password::read(line, &environment),
         CliSubcommand::FakeFleet(line) => fleet::read(line),
-        CliSubcommand::Completions { shell } => Ok(Invocation::Print(manual::completions(shell))),
+        CliSubcommand::Completions { shell } => Ok(Invocation::Print(completions::script(shell))),
         CliSubcommand::Man { folder } => Ok(Invocation::tool(move || manual::write(&folder).map(|()| EXIT_OK))),
     }
 }

@@ -13,7 +13,7 @@ pub(super) enum GroupVerb {
     /// Stop monitoring a group; its instances keep running
     Remove(Box<MutationArgs<group::RemoveOptions>>),
     /// List the groups
-    List(Box<QueryArgs<ListOptions>>),
+    List(Box<QueryArgs<group::ListOptions>>),
     /// Show a group's instances, health and settings
     Show(Box<QueryArgs<group::ShowOptions>>),
     /// Change a group's settings
@@ -56,6 +56,14 @@ pub(super) enum UserVerb {
     Add(Box<MutationArgs<user::AddOptions>>),
     /// Delete a user, and close its connections
     Remove(Box<MutationArgs<user::RemoveOptions>>),
+    /// Replace a user's password
+    Password(Box<MutationArgs<user::PasswordOptions>>),
+    /// Refuse new logins of a user; with default, of all clients that do not log in
+    Disable(Box<MutationArgs<user::RemoveOptions>>),
+    /// Allow logins of a disabled user again
+    Enable(Box<MutationArgs<user::EnableOptions>>),
+    /// Make the accounts on the nodes' hosts read-only until they log in, except root
+    ProtectLocal(Box<MutationArgs<user::ProtectLocalOptions>>),
     /// List the users and their roles
     List(Box<QueryArgs<ListOptions>>),
 }
@@ -102,6 +110,10 @@ impl UserVerb {
         match self {
             Self::Add(line) => line.read(variables, user::add),
             Self::Remove(line) => line.read(variables, user::remove),
+            Self::Password(line) => line.read(variables, user::password),
+            Self::Disable(line) => line.read(variables, user::disable),
+            Self::Enable(line) => line.read(variables, user::enable),
+            Self::ProtectLocal(line) => line.read(variables, user::protect_local),
             Self::List(line) => line.read(variables, user::list),
         }
     }

@@ -1,11 +1,10 @@
-//! Man pages and shell completions, generated from the command-line definition.
+//! Man pages, generated from the command-line definition.
 
 use std::path::Path;
 use std::{fs, io};
 
 use anyhow::Context;
 use clap::{Command, CommandFactory};
-use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
@@ -44,13 +43,6 @@ const NODE_EXIT_CODES: &[(&str, &str)] = &[
     ("64", "Invalid command line."),
     ("70", "The node hit a fatal error. It can be restarted."),
 ];
-
-/// Returns the completion script for `shell`.
-pub(super) fn completions(shell: Shell) -> String {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut CommandLine::command(), NAME, &mut script);
-    String::from_utf8_lossy(&script).into_owned()
-}
 
 /// Writes one man page for the program and one for each subcommand.
 pub(super) fn write(folder: &Path) -> anyhow::Result<()> {
@@ -174,6 +166,8 @@ fn see_also(own: &str, pages: &[String]) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
+    use clap_complete::Shell;
+
     use super::*;
 
     fn text(name: &str) -> String {
@@ -252,7 +246,7 @@ mod tests {
     #[test]
     fn completions_know_the_commands_and_options() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-            let script = completions(shell);
+            let script = crate::completions::script(shell);
             assert!(
                 script.contains("check-config") && script.contains("cluster-secret-file"),
                 "{shell}"

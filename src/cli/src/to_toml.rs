@@ -63,6 +63,10 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ),
         ("initial-maintenance", config.initial_maintenance.then(|| yes_no(true))),
         (
+            "initial-protect-local",
+            config.initial_protect_local.then(|| yes_no(true)),
+        ),
+        (
             "initial-defaults",
             (!config.initial_defaults.is_empty()).then(|| text(&config.initial_defaults)),
         ),
@@ -152,7 +156,7 @@ mod tests {
             "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\"\ninitial-defaults = \"down-after-milliseconds=700\""
         )));
         let joining = to_toml(&read(&format!(
-            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",
+            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-protect-local = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",
             1
         )));
         let shown = founding + &joining + &secured;

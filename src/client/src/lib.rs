@@ -5,6 +5,7 @@
 //! node.
 
 pub mod ask;
+mod local_key;
 pub mod login;
 pub mod operator;
 pub mod pending_file;

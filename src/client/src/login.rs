@@ -11,8 +11,9 @@ use cfgserver_io::tls::TlsClient;
 use cfgserver_model::HostPort;
 use cfgserver_model::resp::Reply;
 use cfgserver_redis::{Link, LinkError, auth_request, request};
-use cfgserver_state::sentinel::errors::ErrorReplyKind;
+use cfgserver_state::sentinel::errors::{ErrorReplyKind, PROTECTED_LOCAL};
 
+use crate::local_key;
 use crate::replies::{NODE_PROBE_COMMAND, REDIS_OR_SENTINEL, ReplyError, SENTINEL_PROBE_COMMAND, check_server_kind};
 use crate::terminal::say_sanitized;
 
@@ -116,6 +117,10 @@ impl ClientCredentials {
             ));
         }
         Some(match kind {
+            _ if refusal == PROTECTED_LOCAL => format!(
+                "this needs a user, or root on a node's own host. Use sudo there, or the client.toml of cfgserver init, or pass {} and {option}",
+                option.replace("password-file", "user")
+            ),
             _ if kind == ErrorReplyKind::UserRequired
                 || kind.requires_auth() && refusal.to_lowercase().contains("protected") =>
             {
@@ -165,6 +170,9 @@ impl ClientCredentials {
             return Err(kind_of_redis(&mut link, limit).await.into());
         }
         checked?;
+        if word == NODE_PROBE_COMMAND && self.password.is_none() {
+            local_key::prove(&mut link, limit).await?;
+        }
         link.queue_auth(self.request());
         Ok(link)
     }

@@ -4,6 +4,7 @@
 
 mod drain;
 mod failover;
+mod host_names;
 mod joined;
 mod options;
 mod progress_bar;

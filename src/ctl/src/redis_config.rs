@@ -25,7 +25,7 @@ use crate::status::{Column, ColumnAlign, table};
 pub const HELP: &str = "\
 Examples:
   cfgserver redis-config                # show every setting that differs between instances
-  cfgserver redis-config 'maxmemory*'   # show only matching settings
+  cfgserver redis-config 'maxmemory*'   # show the matching settings, also if they agree
   cfgserver redis-config --list         # list the settings allowed in a fleet file, with their possible values
 
 Passwords are compared but never shown.
@@ -92,14 +92,14 @@ fn settable() -> String {
 /// Maximum number of instances listed per value.
 const PLACES_SHOWN: usize = 4;
 
-/// Renders the settings that have several values, listing the instances with the less common ones.
+/// Renders the settings with their values, listing the instances with the less common ones.
 pub fn show(config: &FleetConfig) -> String {
     match config.instances {
         0 => return "No Redis instance was compared.\n".to_owned(),
-        1 => return "There is only 1 instance, so no settings differ.\n".to_owned(),
+        1 if config.same_settings.is_empty() => return "There is only 1 instance, so no settings differ.\n".to_owned(),
         _ => {}
     }
-    let values = config.settings.iter().flat_map(|setting| {
+    let values = config.settings.iter().chain(&config.same_settings).flat_map(|setting| {
         let values = setting.values.iter().enumerate();
         values.map(|(index, value)| (setting.name.as_str(), index == 0, value))
     });
@@ -194,7 +194,7 @@ mod tests {
             instances: 400,
             same: 212,
             settings,
-            silent: Vec::new(),
+            ..FleetConfig::default()
         };
         let expected = "\
 SETTING    VALUE           INSTANCES  WHERE

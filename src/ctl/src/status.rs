@@ -27,7 +27,7 @@ pub use show::show;
 
 pub const HELP: &str = "\
 Examples:
-  cfgserver status             # overview: problems, pools and zones
+  cfgserver status             # overview: problems, groups, pools and zones
   cfgserver status --watch     # the same, refreshed until Ctrl-C
   cfgserver status hosts       # every host, starting with those that are down
   cfgserver status pools       # every pool
@@ -64,7 +64,7 @@ pub struct StatusOptions {
 /// The view or object that `cfgserver status` shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StatusView {
-    /// The default view: problems, pools and zones.
+    /// The default view: problems, groups, pools and zones.
     Overview,
     Hosts,
     Pools,

@@ -38,5 +38,11 @@ fn send(socket: &OsStr, lines: &str) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     // A service manager that hangs must not hang the node.
     sender.set_nonblocking(true)?;
+    #[cfg(target_os = "linux")]
+    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt as _;
+        let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
+        return sender.send_to_addr(lines.as_bytes(), &address).map(drop);
+    }
     sender.send_to(lines.as_bytes(), socket).map(drop)
 }

@@ -38,6 +38,7 @@ mod rollout;
 mod rollout_change;
 mod settings;
 mod settings_survey;
+mod setup_check;
 mod start_fence;
 mod visits;
 
@@ -65,6 +66,7 @@ pub use orders::{JobDone, open_for_orders, run_job};
 pub use redis_clusters::{ClusterWatch, check_monitor};
 pub use rollout::roll_out;
 pub use settings_survey::{report_settings, survey_settings};
+pub use setup_check::check_setup;
 pub use visits::visit;
 
 /// Maximum number of instances that are queried concurrently.

@@ -16,6 +16,7 @@ mod document;
 mod goals;
 mod instance_changes;
 mod instances;
+mod majority;
 mod placement;
 mod plan;
 mod regions;

@@ -12,6 +12,7 @@
 //! `cfgserver_state`.
 
 mod denial_log;
+mod local_key;
 mod login;
 mod name;
 mod password;
@@ -21,6 +22,7 @@ mod user;
 mod users;
 
 pub use denial_log::{Denial, DenialLog, DenialReason, LoggedDenial};
+pub use local_key::{LocalKey, is_local_connection};
 pub use login::{AuthMethod, AuthState, UserIdentity};
 pub use name::{InvalidUserName, UserName};
 pub use password::PasswordHash;

@@ -89,7 +89,9 @@ pub use instance::key_counts::{KeyCount, KeyCounts};
 pub use instance::login::InstanceConnectInfo;
 pub use instance::missing_keys::{MissingKeys, ORDINARY_PART, has_dropped_keys};
 pub use instance::permission::{InstanceAccess, RequiredCommand};
+pub use instance::replication_trend::{FullSyncRequest, ReplicationCounts, ReplicationTrend, Unlinked};
 pub use instance::server_release::{AtomicMigrationProtocol, ServerRelease};
+pub use instance::setup::{InstanceSetup, InstanceSetups, LoginFault, ReplicationLogin, SetupFault};
 pub use instance::sighting::{
     FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting,
     Verdict, VoteKey,

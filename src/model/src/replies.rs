@@ -17,12 +17,13 @@ pub use cluster::{
 pub use config::setting_value;
 pub use info::{
     INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, backlog_start_offset, count_config_rewrites, count_data_requests,
-    info_number, keys_per_database, parse_info,
+    error_count, info_number, keys_per_database, parse_info,
 };
 pub use link_error::{LinkError, OrderError};
 pub use query_error::{QueryError, QueryErrorKind};
 pub use refusal::{
-    is_access_error, is_maxclients_error, is_not_ready_error, is_oom_error, is_permission_error, with_rename_hint,
+    ConnectionRefusal, is_access_error, is_maxclients_error, is_not_ready_error, is_oom_error, is_permission_error,
+    is_temporary_error, with_rename_hint,
 };
 pub use slots::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, reply_as_u64};
 pub use watchers::{SentinelSubscriber, sentinel_subscribers};

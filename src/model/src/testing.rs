@@ -137,6 +137,7 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         replicas: Vec::new(),
         named_replicas: Vec::new(),
         unresponsive_replicas: Vec::new(),
+        replication: Default::default(),
         config_file: None,
         primary_silent_ms: 0,
         unsaved_changes: 0,

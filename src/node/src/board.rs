@@ -32,11 +32,12 @@ use cfgserver_api::view::{self, LeaderView, LocalKnowledge, SwitchCounts};
 pub use cfgserver_failover::probing::SightingChange;
 use cfgserver_io::{lock, runtime, watch};
 use cfgserver_maintenance::rollout::{RolloutView, SettingsCache, SettingsReport, desired_settings};
+use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use cfgserver_model::{
-    Address, ClockReading, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, NodeWarnings,
-    RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting, Sightings, Verdict,
-    sightings_of,
+    Address, ClockReading, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceSetups, Instant,
+    NodeWarnings, RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting,
+    Sightings, Verdict, sightings_of,
 };
 use cfgserver_protocol::NodeStatus;
 use cfgserver_redis_cluster::ObservedClusters;
@@ -49,6 +50,7 @@ use lists::CachedLists;
 use tokio::sync::{Notify, broadcast};
 
 use crate::LostWritesFolder;
+use crate::local_key::StoredLocalKey;
 
 /// Capacity of the channel for immediate INFO requests. On overflow the oldest are dropped, and
 /// those groups get INFO at their regular interval.
@@ -105,6 +107,7 @@ pub struct Board {
     dirty_notify: Notify,
     info_requests: broadcast::Sender<GroupId>,
     lost_writes: OnceLock<LostWritesFolder>,
+    pub(crate) local_key: OnceLock<StoredLocalKey>,
 }
 
 impl Board {
@@ -133,6 +136,7 @@ impl Board {
             dirty_notify: Notify::new(),
             info_requests: broadcast::Sender::new(INFO_REQUESTS_MAX),
             lost_writes: OnceLock::new(),
+            local_key: OnceLock::new(),
         }
     }
 
@@ -253,6 +257,11 @@ impl Board {
         }
     }
 
+    /// Records why an instance has turned an access check away, or that this is no longer known.
+    pub fn put_refusal(&self, group: GroupId, address: Address, refusal: Option<ConnectionRefusal>) {
+        lock(&self.receptions).put_refusal(group, address, refusal);
+    }
+
     /// Removes the recorded access check (denied commands and ACL users) of an instance.
     pub fn forget_access_check(&self, group: GroupId, address: Address) {
         if lock(&self.receptions).forget(group, address) {
@@ -336,6 +345,10 @@ impl Sightings for Board {
 
     fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
         lock(&self.receptions).lacking_logins(group)
+    }
+
+    fn setups(&self, group: &Group) -> InstanceSetups {
+        lock(&self.receptions).setups(group.id)
     }
 
     fn hides_users(&self, group: &Group) -> bool {

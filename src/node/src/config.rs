@@ -54,6 +54,8 @@ pub struct ServeConfig {
     pub initial_admin_hash: Option<PasswordHash>,
     /// Whether a new cluster starts with maintenance enabled.
     pub initial_maintenance: bool,
+    /// Whether a new cluster starts with `protect-local`.
+    pub initial_protect_local: bool,
     /// The default timings of groups in a cluster that this node bootstraps.
     pub initial_defaults: InitialDefaults,
     pub log_level: LogLevel,

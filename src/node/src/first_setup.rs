@@ -1,4 +1,4 @@
-//! Gives a new cluster what its nodes' options ask for: its first users, and maintenance.
+//! Gives a new cluster what its nodes' options ask for: its first users, maintenance, and `protect-local`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use cfgserver_model::PlannedWorkMode;
 use cfgserver_model::access::{AclRule, PasswordHash, UserName};
 use cfgserver_protocol::{Requester, Write};
 use cfgserver_raft::consensus::RaftHandle;
-use cfgserver_state::{Command, PlannedWorkChange, State};
+use cfgserver_state::{Command, PlannedWorkChange, SharedSetting, State};
 use tracing::info;
 
 use crate::ServeConfig;
@@ -22,6 +22,7 @@ pub(crate) struct FirstSetup {
     /// The command that creates the first user.
     user: Option<Command>,
     enables_maintenance: bool,
+    protects_local: bool,
 }
 
 /// Whether the cluster's first user was created, even if it has been deleted since.
@@ -51,6 +52,7 @@ impl FirstSetup {
                 None => config.initial_admin_hash.as_ref().and_then(admin),
             },
             enables_maintenance: config.initial_maintenance,
+            protects_local: config.initial_protect_local,
         }
     }
 
@@ -63,6 +65,13 @@ impl FirstSetup {
     fn next(&self, state: &State) -> Option<(Command, &'static str)> {
         if has_had_users(state) {
             return None;
+        }
+        if self.protects_local && !state.header().shared.protect_local && state.groups().next().is_none() {
+            let settings = vec![SharedSetting::ProtectLocal(true)];
+            return Some((
+                Command::Share { settings },
+                "made local clients read-only in the new cluster",
+            ));
         }
         let is_off = state.header().planned_work == PlannedWorkMode::Off;
         if self.enables_maintenance && is_off && state.groups().next().is_none() {

@@ -19,6 +19,7 @@ pub mod events;
 mod first_setup;
 pub mod leader;
 pub mod links;
+mod local_key;
 mod lost_writes;
 #[cfg(feature = "rocksdb")]
 pub mod open_files;

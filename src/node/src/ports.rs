@@ -24,6 +24,7 @@ pub struct Ports {
     pub(super) main: Port,
     pub(super) proxy: Option<Port>,
     pub(super) tls: Option<Port>,
+    /// `None` also while another program has the port: failovers do not need it.
     pub(super) http: Option<Port>,
 }
 
@@ -47,7 +48,7 @@ impl Ports {
             main: Port::bind("", config.listen, &clock, until).await?,
             proxy: further("proxy-listen: ", config.proxy_listen).await?,
             tls: further("tls-listen: ", config.tls.listen).await?,
-            http: further("http-listen: ", config.http_listen).await?,
+            http: unless_taken(further("http-listen: ", config.http_listen).await)?.flatten(),
         })
     }
 }
@@ -76,6 +77,15 @@ impl Port {
 
     pub(super) fn listen(self) -> anyhow::Result<Listener> {
         self.bound.listen().context(self.name)
+    }
+}
+
+/// Turns the error that another program has the address into `None`.
+pub(super) fn unless_taken<T>(result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
+    match result {
+        Err(error) if error.downcast_ref().is_some_and(is_taken) => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -20,6 +20,7 @@ mod close_signal;
 mod connection;
 mod counters;
 mod http;
+mod http_port;
 mod input;
 mod listener;
 mod local;
@@ -59,6 +60,7 @@ use cfgserver_state::State;
 use counters::Counters;
 use futures_util::future::BoxFuture;
 pub use http::CONNECTIONS_MAX as HTTP_CONNECTIONS_MAX;
+pub use http_port::HttpPort;
 use listener::Service;
 use local::LocalFiles;
 use logged_hosts::HostLogLimiter;
@@ -99,7 +101,7 @@ pub trait PeerConnectionHandler: Send + Sync {
 pub struct ServerParts {
     /// The RESP listeners, each with its mode. They share all limits.
     pub listeners: Vec<(Listener, ListenerMode)>,
-    pub http: Option<Listener>,
+    pub http: Option<HttpPort>,
     /// Networks that may use the port for Sentinel-aware proxies; `None` allows all.
     pub proxy_allow: Option<Networks>,
     /// State, sightings and status that requests are answered from.
@@ -228,9 +230,8 @@ impl Server {
     pub fn start(parts: ServerParts) -> io::Result<Self> {
         let listeners = parts.listeners.into_iter();
         let listeners = listeners.map(|(listener, listener_mode)| (listener, Service::Resp(listener_mode)));
-        let http_address = parts.http.as_ref().map(Listener::local_addr).transpose()?;
-        let http = parts.http.map(|listener| (listener, Service::Http));
-        let listeners: Vec<_> = listeners.chain(http).collect();
+        let http_address = parts.http.as_ref().map(|http| http.address);
+        let listeners: Vec<_> = listeners.collect();
         let addresses = listeners.iter().map(|(listener, _)| listener.local_addr());
         let addresses = addresses.collect::<io::Result<_>>()?;
         let shared = Arc::new(ServerState {
@@ -274,7 +275,9 @@ impl Server {
         tasks.spawn_until_stopped("counters", counters::sample(shared.clone()));
         tasks.spawn_until_stopped("users", users::watch_users(shared.clone()));
         tasks.spawn_until_stopped("load", shared.clone().record_load_history());
-        if http_address.is_some() {
+        if let Some(http) = parts.http {
+            let serving = tasks.until_stopped(http.serve(shared.clone()));
+            tasks.spawn_on("listener", shared.threads.first().handle(), serving);
             tasks.spawn_until_stopped("metrics", shared.clone().prerender_metrics());
         }
         let (stopping, registry) = (tasks.stopping(), shared.registry.clone());
@@ -285,7 +288,7 @@ impl Server {
         Ok(Self { shared, addresses })
     }
 
-    /// Returns the listeners' addresses in order, with the HTTP listener last.
+    /// Returns the addresses of the RESP listeners, in order.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }

@@ -19,11 +19,12 @@ use cfgserver_raft::consensus::{self, ApplySink, NodeFailure, RaftBootstrap, Raf
 use cfgserver_raft::peers::Secret;
 use cfgserver_raft::storage::Store;
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::config::{BootstrapMode, RunScripts, ServeConfig};
 use super::first_setup::FirstSetup;
-use super::ports::{Port, Ports};
+use super::local_key::StoredLocalKey;
+use super::ports::{Port, Ports, unless_taken};
 use super::status::StatusUpdater;
 use super::wiring::{HubPublisher, RaftVoteTransport};
 use super::{protection, proxies, witness};
@@ -33,7 +34,7 @@ use crate::leader::{LeaderParts, LeaderService, RedisLinks, SystemResolver};
 use crate::links::ConnectionLender;
 use crate::probe::{Probe, ProbeParts, ProbeSettings};
 use crate::script_runner::{ScriptPolicy, ScriptRunner, ScriptRunnerParts};
-use crate::server::{ConnectionLimit, Server, ServerOptions, ServerParts};
+use crate::server::{ConnectionLimit, HttpPort, Server, ServerOptions, ServerParts};
 
 /// Timeout for the leadership transfer when the leader stops. It takes four round trips between
 /// nodes, of up to 200 ms each by default.
@@ -49,7 +50,7 @@ pub struct NodeParts {
     pub config: ServeConfig,
     pub ports: Ports,
     pub store: Arc<dyn Store>,
-    /// Directory for the saved proxies and the protected-mode marker; `None` persists neither.
+    /// Directory for the saved proxies, the local key and the protected-mode marker; `None` persists none.
     pub directory: Option<PathBuf>,
     /// Random id of the node's data directory.
     pub incarnation: String,
@@ -85,6 +86,14 @@ impl Node {
             let prepared = folder.prepare();
             prepared.with_context(|| format!("cannot write to lost-writes-dir {}", folder.path.display()))?;
             board.set_lost_writes_dir(folder.clone());
+        }
+        match parts.directory.as_deref().map(StoredLocalKey::create) {
+            Some(Ok(key)) => _ = board.local_key.set(key),
+            // A node with a full disk must still start.
+            Some(Err(error)) => {
+                warn!(target: "cfgserver::app", %error, "cannot write the local key: under protect-local, root needs a password")
+            }
+            None => {}
         }
         let hub = Arc::new(EventHub::with_queue_limit(
             board.clone(),
@@ -214,10 +223,16 @@ impl Node {
         if let Some(port) = ports.proxy {
             listeners.push((port.listen()?, ListenerMode::LegacyProxy));
         }
-        let http = ports.http.map(Port::listen).transpose()?;
+        let open = unless_taken(ports.http.map(Port::listen).transpose())?.flatten();
+        let http = config.http_listen.map(|address| HttpPort {
+            address,
+            open,
+            tls: tls.clone(),
+            policy,
+        });
         let server = Server::start(ServerParts {
             listeners,
-            http: http.map(|listener| listener.with_tls(&tls, policy).with_per_request_tls_check()),
+            http,
             proxy_allow: config.proxy_allow.clone(),
             board: board.clone(),
             hub,

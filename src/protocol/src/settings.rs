@@ -1,8 +1,9 @@
 //! Queries about the Redis settings of instances.
 
+use cfgserver_model::GroupName;
 use serde::{Deserialize, Serialize};
 
-/// A read-only query to the leader about the instances' Redis settings.
+/// A query to the leader about the instances' Redis settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SettingsQuery {
@@ -13,5 +14,11 @@ pub enum SettingsQuery {
     Config {
         /// A glob pattern of setting names, as for `CONFIG GET`.
         pattern: String,
+    },
+    /// `CFG CHECK`: the mistakes in the configuration of a group's instances.
+    Check {
+        name: GroupName,
+        /// Whether to try `CONFIG REWRITE`.
+        rewrites: bool,
     },
 }

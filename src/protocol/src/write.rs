@@ -61,7 +61,7 @@ pub enum Write {
     Keeper(Box<KeeperRequest>),
     /// A request about planned work. The leader runs the preflight checks.
     Planned(Box<PlannedRequest>),
-    /// `CFG ROLLOUT` and `CFG CONFIG`. Read-only; the leader queries the instances.
+    /// `CFG ROLLOUT`, `CFG CONFIG` and `CFG CHECK`. The leader queries the instances; no replicated state changes.
     RedisSettings(SettingsQuery),
     /// `CFG START`: an instance asks for its role. The reply is a [`StartRole`](cfgserver_model::StartRole) as JSON, or the result of
     /// opening a failover.

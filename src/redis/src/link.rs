@@ -1,6 +1,7 @@
 //! One connection to a Redis instance, a Sentinel or a node.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::time::Duration;
 use std::{fmt, io};
@@ -190,6 +191,11 @@ impl Link {
             secrets: SentSecrets::default(),
             has_data: false,
         })
+    }
+
+    /// Returns the addresses of this end and of the server.
+    pub fn ends(&self) -> std::io::Result<(SocketAddr, SocketAddr)> {
+        Ok((self.stream.local_addr()?, self.stream.peer_addr()?))
     }
 
     /// Queues an AUTH request ([`auth_request`]) to be sent with the next request.

@@ -97,7 +97,7 @@ impl Entry {
 /// | 7 | [`StateHeader::protected`](crate::StateHeader::protected) |
 /// | 8 | [`Member::files`], [`FailoverKind::Exited`], [`Failover::gap_ms`](cfgserver_model::Failover::gap_ms) |
 /// | 9 | `confirming-replicas`, [`Command::Durability`] |
-/// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults) |
+/// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults), [`SharedSetting::ProtectLocal`] |
 pub const LEVEL: u32 = 10;
 /// Feature level from which groups inherit the defaults that their cluster was bootstrapped with.
 pub const INITIAL_DEFAULTS_LEVEL: u32 = 10;
@@ -455,9 +455,9 @@ impl Command {
                 let levels = settings.iter().map(settings::level);
                 levels.max().unwrap_or(1)
             }
+            Self::Share { settings } => settings.iter().map(SharedSetting::level).max().unwrap_or(1),
             Self::Noop
             | Self::Remove { .. }
-            | Self::Share { .. }
             | Self::Reset { .. }
             | Self::Learn { .. }
             | Self::Outage { .. }

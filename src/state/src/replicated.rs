@@ -548,19 +548,23 @@ impl State {
     /// Whether the cluster keeps its Raft majority without the nodes on the hosts that match
     /// `is_away`. A node addressed by host name never matches.
     pub fn keeps_majority(&self, is_away: impl Fn(IpAddr) -> bool) -> bool {
-        self.keeps_majority_without(|node| {
+        self.keeps_majority_without(|_, node| {
             let ip = node.host().parse::<IpAddr>();
             ip.is_ok_and(|ip| is_away(ip.to_canonical()))
         })
     }
 
     /// Whether the cluster keeps its Raft majority without the nodes that match `is_away`.
-    pub fn keeps_majority_without(&self, is_away: impl Fn(&Node) -> bool) -> bool {
-        let voters = self.header.nodes.values().filter(|node| node.role == NodeRole::Voter);
+    pub fn keeps_majority_without(&self, is_away: impl Fn(NodeId, &Node) -> bool) -> bool {
+        let voters = self
+            .header
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.role == NodeRole::Voter);
         let (mut all, mut there) = (0_usize, 0);
-        for node in voters {
+        for (id, node) in voters {
             all += 1;
-            there += usize::from(!is_away(node));
+            there += usize::from(!is_away(*id, node));
         }
         all == 0 || there > all / 2
     }

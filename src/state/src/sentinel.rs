@@ -21,7 +21,7 @@ pub use info::{GroupLines, InfoLayout, InfoText, SentinelSection, is_safe_for_se
 pub use instance::{
     ENTRY_BYTES, FailoverHold, FieldSelection, NodeEntry, PrimaryEntry, RenderTime, ReplicaEntry, node_role_name,
 };
-pub use warnings::{config_denied, warnings};
+pub use warnings::{config_denied, missing_users, warnings};
 
 /// The Redis version whose Sentinel is emulated.
 pub const REDIS_VERSION: &str = "7.0.15";

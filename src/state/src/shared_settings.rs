@@ -13,6 +13,9 @@ pub struct SharedSettings {
     pub resolve_hostnames: bool,
     /// Replies use host names for instances that have one.
     pub announce_hostnames: bool,
+    /// Clients on a node's own host are read-only too, until they authenticate or prove that they can read its files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub protect_local: bool,
     /// The announced address of a node, if it is not the one at which the other nodes reach it.
     pub announced: BTreeMap<NodeId, AnnouncedAddress>,
 }
@@ -34,6 +37,8 @@ pub enum SharedSetting {
     ResolveHostnames(bool),
     /// `announce-hostnames`
     AnnounceHostnames(bool),
+    /// `protect-local`
+    ProtectLocal(bool),
     /// `announce-ip`
     AnnounceHost {
         node: NodeId,
@@ -46,6 +51,19 @@ pub enum SharedSetting {
         /// Port; 0 for none.
         port: u16,
     },
+}
+
+impl SharedSetting {
+    /// Returns the feature level from which nodes know the setting.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::ProtectLocal(_) => 10,
+            Self::ResolveHostnames(_)
+            | Self::AnnounceHostnames(_)
+            | Self::AnnounceHost { .. }
+            | Self::AnnouncePort { .. } => 1,
+        }
+    }
 }
 
 impl SharedSettings {
@@ -72,6 +90,7 @@ impl SharedSettings {
         match setting {
             SharedSetting::ResolveHostnames(yes) => self.resolve_hostnames = *yes,
             SharedSetting::AnnounceHostnames(yes) => self.announce_hostnames = *yes,
+            SharedSetting::ProtectLocal(yes) => self.protect_local = *yes,
             SharedSetting::AnnounceHost { node, host } => {
                 self.announced.entry(*node).or_default().host.clone_from(host);
             }

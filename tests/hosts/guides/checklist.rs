@@ -70,11 +70,7 @@ pub(crate) fn follow() {
     let (code, said) = nodes[0].tries("cfgserver group set orders quorum=5 --dry-run");
     assert!(code == Some(2) && said.contains("cannot fail over"), "{said}");
 
-    is_refused(
-        &laptop,
-        "cfgserver group pause orders --node 10.0.0.1",
-        "cfgserver user add",
-    );
+    is_refused(&laptop, "cfgserver group pause orders --node 10.0.0.1", "client.toml");
     for name in ["client.toml", "admin.password"] {
         let path = format!("cfgserver-cluster/{name}");
         laptop.write(&path, &nodes[0].types(&format!("cat {path}")));
@@ -88,7 +84,7 @@ pub(crate) fn follow() {
     is_refused(
         &servers[0],
         "cfgserver group pause orders --node 10.0.0.1",
-        "cfgserver user add",
+        "client.toml",
     );
     laptop.types("cfgserver node transfer");
     let users = laptop.types("cfgserver user list");

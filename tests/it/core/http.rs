@@ -48,7 +48,7 @@ fn exchange(port: u16, request: &str) -> String {
 }
 
 /// Status and body of a path, with a login or none.
-fn get(port: u16, path: &str, login: &str) -> (u16, String) {
+pub(super) fn get(port: u16, path: &str, login: &str) -> (u16, String) {
     let login = match login {
         "" => String::new(),
         encoded => format!("Authorization: Basic {encoded}\r\n"),

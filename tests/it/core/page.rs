@@ -5,6 +5,7 @@ mod figures;
 mod incidents;
 mod map;
 mod served;
+mod table;
 
 use browser::Browser;
 use cfgserver_test_support::{Cluster, Lab, SOON, wait_until};
@@ -72,7 +73,13 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     browser.back();
     browser.wait_for(": clients are directed to ");
     browser.run("location.hash = ''");
-    browser.wait_for_all(&["Maintenance", "Nothing is in progress."]);
+    browser.resize(1280, 900);
+    browser.wait_for_all(&["Last failover", "cfgserver 0."]);
+    assert!(
+        !browser.text().contains("Maintenance\n"),
+        "an empty section is left out"
+    );
+    browser.resize(360, 640);
 
     search(&browser);
     slow_link(&browser);

@@ -1,7 +1,8 @@
 //! What a node reports to systemd: when it is ready, and that it stops. And what its unit permits.
 
 use std::io::ErrorKind;
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
 
 use cfgserver_test_support::{Lab, Node, NodeOptions, Process, SOON, has_program, skip};
@@ -38,6 +39,26 @@ impl ServiceManager {
         };
         String::from_utf8(message[..length].to_vec()).unwrap()
     }
+}
+
+#[test]
+fn the_socket_may_have_an_abstract_name() {
+    let world = Lab::bare();
+    let name = world.folder().join("notify").display().to_string();
+    let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    socket.set_read_timeout(Some(SOON)).unwrap();
+    let manager = ServiceManager {
+        socket,
+        path: format!("@{name}"),
+    };
+    let options = NodeOptions {
+        id: 1,
+        port: world.port(),
+        words: Vec::new(),
+    };
+    let mut command = Node::new(&world, options).command();
+    let _process = Process::start(command.env("NOTIFY_SOCKET", &manager.path), &world.folder().join("log"));
+    assert!(manager.received().starts_with("READY=1"));
 }
 
 #[test]

@@ -372,6 +372,7 @@ fn without_names_option(lab: &Lab, node: &Node) -> u16 {
                 let bytes = match reply {
                     Value::Error(text) => format!("-{text}\r\n"),
                     Value::Bulk(text) => format!("${}\r\n{text}\r\n", text.len()),
+                    Value::Null => "$-1\r\n".to_owned(),
                     other => panic!("{words:?}: {other}"),
                 };
                 client.send_bytes(bytes.as_bytes()).unwrap();

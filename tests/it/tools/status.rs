@@ -193,7 +193,9 @@ fn other_names(address: &str, instance: &Redis) {
         [at.as_str(), "sigma-server1", "primary"],
         "{host}"
     );
-    assert!(of(&at).starts_with("sigma-server1 NO REPLICA: "));
+    wait_until("the primary refuses writes for lack of its replica", SOON, || {
+        of(&at).starts_with("sigma-server1 REFUSES WRITES: NOREPLICAS")
+    });
     assert!(row(&of("nodes"), "1").contains(&"leader"));
     assert!(row(&of("groups"), "sigma-server2").contains(&"sigma"));
 }

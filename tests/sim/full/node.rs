@@ -332,6 +332,7 @@ impl Machine {
             initial_password: None,
             initial_admin_hash: None,
             initial_maintenance: false,
+            initial_protect_local: false,
             initial_defaults: Default::default(),
             log_level: LogLevel::Info,
             log_format: LogFormat::Text,

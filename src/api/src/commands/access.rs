@@ -7,8 +7,10 @@ use bytes::Bytes;
 use cfgserver_model::Instant;
 use cfgserver_model::access::{
     AclRequest, AclVocabulary, AuthState, CommandKind, CommandSpec, Denial, DenialReason, User, Users,
+    is_local_connection,
 };
 use cfgserver_model::resp::Reply;
+use cfgserver_state::State;
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::spec::{self, CATEGORIES, ChangeScope, Spec};
@@ -21,6 +23,8 @@ pub(super) struct Access {
     login: AuthState,
     /// Whether the client is on this node's machine.
     is_local: bool,
+    /// Whether the client has proven that it can read this node's data directory.
+    pub(super) has_local_key: bool,
     /// The ACL users from which `login` and `allowed` were derived.
     users: Option<Arc<Users>>,
     /// Cache of commands that are permitted with any arguments. Most clients send only two or
@@ -45,10 +49,9 @@ pub(super) enum Forbidden {
 impl Access {
     /// Creates the state of a new connection from `peer` to `local`.
     pub(super) fn new(peer: &str, local: &str) -> Self {
-        // A node may listen only on an external address. A local client then connects from that same address.
-        let is_here = |ip: IpAddr| ip.is_loopback() || ip_of(local) == Some(ip);
+        let local = local.parse().unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
         Self {
-            is_local: ip_of(peer).is_some_and(is_here),
+            is_local: peer.parse().is_ok_and(|peer| is_local_connection(peer, local)),
             ..Self::default()
         }
     }
@@ -118,7 +121,7 @@ impl Session {
     pub(super) fn permit(&mut self, view: &View<'_>, spec: &'static Spec, args: &[Bytes]) -> Result<(), Forbidden> {
         if self.listener_mode() == ListenerMode::LegacyProxy {
             // Clients cannot authenticate on the legacy proxy port, so refuse private commands there once users exist.
-            let is_secret = spec.is_private && !view.state.users().is_empty();
+            let is_secret = spec.is_private && keeps_secrets(&view.state);
             return if is_secret {
                 Err(Forbidden::Refused(errors::read_only_port(&view.node.listen)))
             } else {
@@ -147,20 +150,32 @@ impl Session {
         Ok(())
     }
 
-    /// Enforces protected mode: remote clients are read-only until they authenticate with a
-    /// password.
+    /// Enforces protected mode: untrusted clients are read-only.
     fn permit_in_protected_mode(&self, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<(), Forbidden> {
         let changes = matches!((spec.changes)(args), ChangeScope::Node | ChangeScope::Cluster);
-        let is_secret = spec.is_private && !view.state.users().is_empty();
-        if !(changes || is_secret) || !self.is_untrusted_remote() {
+        let is_secret = spec.is_private && keeps_secrets(&view.state);
+        if !(changes || is_secret) || !self.is_untrusted(&view.state) {
             return Ok(());
         }
-        Err(Forbidden::Refused(Reply::error(errors::PROTECTED)))
+        let refusal = if view.state.header().shared.protect_local {
+            errors::PROTECTED_LOCAL
+        } else {
+            errors::PROTECTED
+        };
+        Err(Forbidden::Refused(Reply::error(refusal)))
     }
 
-    /// Whether the client is on another machine and has not authenticated with a password.
-    pub fn is_untrusted_remote(&self) -> bool {
-        !self.access.is_local && !self.access.login.is_password_authenticated()
+    /// Whether the client has not authenticated with a password, and is not trusted for being on this machine either.
+    pub fn is_untrusted(&self, state: &State) -> bool {
+        let needs_key = state.header().shared.protect_local;
+        let is_trusted_here = self.access.is_local && (self.access.has_local_key || !needs_key);
+        !is_trusted_here && !self.access.login.is_password_authenticated()
+    }
+
+    /// Returns the addresses of the client and the node, if both are on this machine.
+    pub(super) fn local_ends(&self) -> Option<(SocketAddr, SocketAddr)> {
+        let ends = self.peer().parse().ok().zip(self.local().parse().ok());
+        ends.filter(|_| self.access.is_local)
     }
 
     /// Whether the client has a user, as every client has if the default user needs no password.
@@ -179,11 +194,11 @@ impl Session {
     }
 
     /// Returns a key that is equal for clients with the same read permissions: the user name, and
-    /// whether the client is an unauthenticated remote one.
-    pub fn audience(&self) -> (String, bool) {
+    /// whether the client is untrusted.
+    pub fn audience(&self, state: &State) -> (String, bool) {
         // Replies on the legacy proxy port contain no user names, so all its clients share the empty name.
         let user = self.login().map_or("", AuthState::user_name);
-        (user.to_owned(), self.is_untrusted_remote())
+        (user.to_owned(), self.is_untrusted(state))
     }
 
     /// Creates a session with this client's identity, for requests that the node issues on its
@@ -198,6 +213,7 @@ impl Session {
             now,
         );
         deputy.access.login = self.access.login.clone();
+        (deputy.access.is_local, deputy.access.has_local_key) = (self.access.is_local, self.access.has_local_key);
         deputy
     }
 
@@ -285,4 +301,9 @@ impl AclVocabulary for CommandVocabulary {
     fn has_category(&self, name: &str) -> bool {
         CATEGORIES.iter().any(|category| category[1..] == *name)
     }
+}
+
+/// Whether private commands are refused to untrusted clients.
+fn keeps_secrets(state: &State) -> bool {
+    !state.users().is_empty() || state.header().shared.protect_local
 }

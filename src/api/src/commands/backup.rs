@@ -8,9 +8,9 @@ use cfgserver_state::sentinel::errors;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-pub(super) fn backup(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+pub(super) fn backup(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     // A backup contains the passwords of the Redis instances.
-    if session.is_untrusted_remote() {
+    if session.is_untrusted(&view.state) {
         return Err(Reply::error(errors::BACKUP_NEEDS_USER));
     }
     Ok(Effect::Deferred(Box::new(|view: &View<'_>| {

@@ -16,7 +16,7 @@ use crate::view::View;
 
 /// `[CHECK] [REASON <text>]|CANCEL`
 pub(super) fn balance(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    require_trusted_client(session)?;
+    require_trusted_client(session, view)?;
     Ok(match parse(&args[2..])? {
         Some(request) => request_planned_work(session, PlannedRequest::Balance(request)),
         None => cancel(view),

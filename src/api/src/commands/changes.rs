@@ -48,7 +48,7 @@ pub(super) fn planned(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
             let ms = parse_duration_arg(time)?;
             Ok(switch(PlannedWorkMode::paused_for(Some(ms), view.times.wall)))
         }
-        [b"resume"] => require_trusted_client(session).map(|()| switch(PlannedWorkMode::On)),
+        [b"resume"] => require_trusted_client(session, view).map(|()| switch(PlannedWorkMode::On)),
         [b"resume", _] => members(session, view, whole_group(view, &args[3]), MembersChange::Resume),
         [b"cancel", _] => cancel(session, view, &args[3]),
         [b"json"] => Ok(list(view, None, as_json)),
@@ -82,7 +82,7 @@ fn of_redis_cluster(
 ) -> Option<Result<Effect, Reply>> {
     let change = |change| {
         let name = cluster.name.clone();
-        require_trusted_client(session).map(|()| write(Write::Command(Command::RedisCluster { name, change })))
+        require_trusted_client(session, view).map(|()| write(Write::Command(Command::RedisCluster { name, change })))
     };
     let only = || {
         Some((
@@ -134,15 +134,15 @@ fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Rep
 
 /// Requests a membership change for one group.
 fn members(session: &Session, view: &View<'_>, name: &[u8], change: MembersChange) -> Result<Effect, Reply> {
-    require_trusted_client(session)?;
+    require_trusted_client(session, view)?;
     let group = known_group(view, name)?.id;
     Ok(self::change(PlannedWorkChange::Members { group, change }))
 }
 
-/// Rejects remote clients that have not authenticated with a password, because planned work demotes
+/// Rejects untrusted clients, because planned work demotes
 /// primaries and restarts proxies. Pausing needs no such check.
-pub(super) fn require_trusted_client(session: &Session) -> Result<(), Reply> {
-    match session.is_untrusted_remote() {
+pub(super) fn require_trusted_client(session: &Session, view: &View<'_>) -> Result<(), Reply> {
+    match session.is_untrusted(&view.state) {
         false => Ok(()),
         true => Err(Reply::error(errors::PLANNED_WORK_NEEDS_USER)),
     }
@@ -223,7 +223,7 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
 /// [CHECK]`
 pub(super) fn drain(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let request = parse_drain(view, &args[2..])?;
-    require_trusted_client(session)?;
+    require_trusted_client(session, view)?;
     Ok(request_planned_work(session, PlannedRequest::Drain(request)))
 }
 
@@ -276,7 +276,7 @@ pub(super) fn undrain(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
         [word] if word.eq_ignore_ascii_case(b"forget") => true,
         _ => return Err(errors::subcommand_syntax("CFG", &args[1])),
     };
-    let hosts = require_trusted_client(session).and_then(|()| hosts(view, &args[2]))?;
+    let hosts = require_trusted_client(session, view).and_then(|()| hosts(view, &args[2]))?;
     let Some(host) = hosts.into_iter().find(|host| view.state.drain(*host).is_some()) else {
         // The drain may have ended automatically, so a missing drain is not an error.
         return Ok(Effect::Reply(Reply::OK));

@@ -1,6 +1,6 @@
 //! SENTINEL CONFIG: settings that do not belong to a group.
 //!
-//! Resolving and announcing host names is cluster-wide. The announced address is per node, but
+//! Resolving and announcing host names, and `protect-local`, are cluster-wide. The announced address is per node, but
 //! replicated to the other nodes. The log level is local to one node.
 
 use bytes::Bytes;
@@ -28,6 +28,7 @@ enum Parameter {
     SentinelUser,
     SentinelPass,
     LogLevel,
+    ProtectLocal,
 }
 
 /// The parameters, in Sentinel's order.
@@ -41,9 +42,12 @@ const PARAMETERS: [(&str, Parameter); 7] = [
     ("loglevel", Parameter::LogLevel),
 ];
 
+/// Sentinel has no such parameter, so only its exact name selects it.
+const PROTECT_LOCAL: (&str, Parameter) = ("protect-local", Parameter::ProtectLocal);
+
 impl Parameter {
     fn parse(name: &[u8]) -> Option<Self> {
-        let mut parameters = PARAMETERS.into_iter();
+        let mut parameters = PARAMETERS.into_iter().chain([PROTECT_LOCAL]);
         let found = parameters.find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
         found.map(|(_, parameter)| parameter)
     }
@@ -78,7 +82,8 @@ fn get(view: &View<'_>, patterns: &[Bytes]) -> Reply {
     let mut found = Vec::new();
     for pattern in patterns {
         let pattern = pattern.to_ascii_lowercase();
-        for named in PARAMETERS {
+        let own = Some(PROTECT_LOCAL).filter(|(name, _)| pattern == name.as_bytes());
+        for named in PARAMETERS.into_iter().chain(own) {
             if glob_matches(&pattern, named.0.as_bytes()) && !found.contains(&named) {
                 found.push(named);
             }
@@ -95,6 +100,7 @@ fn value(view: &View<'_>, parameter: Parameter) -> String {
     match parameter {
         Parameter::ResolveHostnames => yes_no(shared.resolve_hostnames),
         Parameter::AnnounceHostnames => yes_no(shared.announce_hostnames),
+        Parameter::ProtectLocal => yes_no(shared.protect_local),
         Parameter::AnnounceIp => announced.map(|announced| announced.host.clone()).unwrap_or_default(),
         Parameter::AnnouncePort => announced.map_or(0, |announced| announced.port).to_string(),
         Parameter::SentinelUser | Parameter::SentinelPass => String::new(),
@@ -133,6 +139,7 @@ fn parse_set(view: &View<'_>, args: &[Bytes]) -> Result<(Vec<SharedSetting>, Opt
         settings.push(match parameter {
             Parameter::ResolveHostnames => SharedSetting::ResolveHostnames(yes_no(value).ok_or_else(wrong)?),
             Parameter::AnnounceHostnames => SharedSetting::AnnounceHostnames(yes_no(value).ok_or_else(wrong)?),
+            Parameter::ProtectLocal => SharedSetting::ProtectLocal(yes_no(value).ok_or_else(wrong)?),
             Parameter::AnnounceIp => {
                 let host = host(value).ok_or_else(wrong)?;
                 SharedSetting::AnnounceHost { node, host }

@@ -25,7 +25,7 @@ pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
 }
 
 /// `[<name> [COMPARE|BIG|FLUSH|FILL <pool>|CHECK [<time>]]]`
-pub(super) fn joined(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+pub(super) fn joined(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let pool = |name: &Bytes| PoolName::new(name).map_err(errors::refused);
     let verb = args.get(3).map(|verb| verb.to_ascii_lowercase());
     let action = match (verb.as_deref(), args.get(4..).unwrap_or_default()) {
@@ -45,7 +45,7 @@ pub(super) fn joined(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Res
         _ => return Err(errors::subcommand_syntax("CFG", b"JOINED")),
     };
     if action != JoinedAction::Show {
-        require_trusted_client(session)?;
+        require_trusted_client(session, view)?;
     }
     let name = args.get(2).map(pool).transpose()?;
     Ok(request_planned_work(

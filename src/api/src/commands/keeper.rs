@@ -19,7 +19,7 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
         return Ok(query_leader(Write::Keeper(Box::new(KeeperRequest::List))));
     }
     // The list of groups for a keeper contains the passwords of the Redis instances.
-    if session.is_untrusted_remote() {
+    if session.is_untrusted(&view.state) {
         return Err(Reply::error(errors::BACKUP_NEEDS_USER));
     }
     let shape = || errors::subcommand_syntax("CFG", b"KEEPER");

@@ -20,7 +20,7 @@ use crate::view::View;
 /// `PROMOTE <ip:port> [FORCE]|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|
 /// RESHARD <name> [BY MEMORY|LOAD] [RATE <size>] [KEY-BY-KEY]|ABANDON <ip:port>|FORGET <ip:port>|<name>|RELEASE <ip:port> [REASON <text>] [CHECK]`
 pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    require_trusted_client(session)?;
+    require_trusted_client(session, view)?;
     let shape = || errors::subcommand_syntax("CFG", &args[1]);
     let [verb, subject, options @ ..] = &args[2..] else {
         return Err(shape());

@@ -13,8 +13,8 @@ use crate::commands::{Effect, Session};
 use crate::view::View;
 
 /// `SWITCH <region> ...|HOME ...|TAKEOVER <region> LOST <region> ...`
-pub(super) fn region(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    require_trusted_client(session)?;
+pub(super) fn region(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    require_trusted_client(session, view)?;
     let request = match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
         (b"switch", [to, words @ ..]) => PlannedRequest::RegionSwitch(switch(Some(text(to)), words)?),
         (b"home", words) => PlannedRequest::RegionSwitch(switch(None, words)?),

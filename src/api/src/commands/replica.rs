@@ -16,7 +16,7 @@ use crate::view::View;
 
 /// `ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>`
 pub(super) fn replica(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    require_trusted_client(session)?;
+    require_trusted_client(session, view)?;
     let is = |place: usize, word: &str| {
         args.get(place)
             .is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))

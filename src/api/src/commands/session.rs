@@ -126,6 +126,11 @@ impl Session {
         &self.peer
     }
 
+    /// The address of this node that the client has connected to.
+    pub(super) fn local(&self) -> &str {
+        &self.local
+    }
+
     /// Returns the mode of the listener that accepted the connection.
     pub fn listener_mode(&self) -> ListenerMode {
         self.listener_mode

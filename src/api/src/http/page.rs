@@ -19,7 +19,7 @@ const FILES: &[(&str, Format, &str)] = files! {
     Script "headline.js" Script "history.js" Script "load.js" Script "main.js" Script "map.js"
     Script "map_cells.js" Script "map_input.js" Script "map_layout.js" Script "map_lines.js" Script "map_model.js"
     Script "node.js" Script "panel.js" Script "redis_clusters.js" Script "strip.js" Script "urgent.js"
-    Script "incidents.js" Script "joined.js" Script "proxies.js" Script "words.js"
+    Script "groups.js" Script "incidents.js" Script "joined.js" Script "proxies.js" Script "words.js"
 };
 
 /// Security headers: no external resources, no inline scripts or styles, no framing. `Vary` is set

@@ -6,7 +6,7 @@ use cfgserver_model::{DurationMs, NodeId, PlannedWorkMode, Revision, Timestamp, 
 use cfgserver_protocol::JoinedRow;
 use serde::{Deserialize, Serialize};
 
-use super::{ProxyRow, RedisClusterRow, ReplicaRow};
+use super::{LastSwitch, ProxyRow, RedisClusterRow, ReplicaRow};
 
 /// Identifies the node that produced a status snapshot, and how fresh the snapshot is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +86,12 @@ pub struct FleetStatus {
     /// The proxies; `None` until the leader's reply has been added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxies: Option<Vec<ProxyRow>>,
+    /// Every group of a small fleet, by name; none of a large one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub all_groups: Vec<GroupRow>,
+    /// The groups that the nodes have failed over in the last minutes, the latest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_over: Vec<GroupRow>,
     /// The unhealthy groups.
     pub attention: Vec<GroupRow>,
     /// Groups whose instances all run on one host or in one zone.
@@ -152,7 +158,7 @@ pub enum GroupHealth {
     NoPrimary,
     /// No replica could take over.
     OneCopy,
-    /// The node cannot determine the health.
+    /// The node cannot determine the health, or the primary serves no client and does not count as down yet.
     #[default]
     Unknown,
     /// The group has a primary, and a replica that could take over.
@@ -197,6 +203,11 @@ pub struct GroupRow {
     pub condition: GroupCondition,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pools: Vec<String>,
+    /// The kinds of the group's problems. Not given in `attention`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_switch: Option<LastSwitch>,
 }
 
 /// A group whose instances all run on one host or in one zone.

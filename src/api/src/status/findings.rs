@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use cfgserver_failover::planner::{has_the_only_keys, is_promoted_in_remote_region, missing_keys};
 use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{
-    Address, AutoFailover, CollectMap, DurationMs, Group, GroupMode, GroupName, MissingKeys, RequiredCommand, Sighting,
-    Timestamp, Verdict,
+    Address, AutoFailover, CollectMap, DurationMs, Group, GroupMode, GroupName, LinkState, MissingKeys,
+    RequiredCommand, Sighting, Timestamp,
 };
 use cfgserver_state::ObjectKind;
 use cfgserver_state::sentinel::warnings;
@@ -16,17 +16,16 @@ use super::certificates;
 use super::confirmed_writes::{self, ConfirmedWrites};
 use super::drains::{self, is_downtime_expected};
 use super::hosts::{Host, Hosts};
+use super::incidents::{Incident, IncidentKind, summarize};
+use super::judge::NO_KNOWN_REPLICA;
 use super::write_refusals::{by_code, refusing, write_refusals};
-use super::{Finding, GroupHealth, GroupRow, NodeRow, StatusInput, down_since, nodes};
+use super::{Finding, GroupCondition, GroupHealth, GroupRow, NodeRow, StatusInput, down_since, nodes};
 use crate::status::order_authority;
 
 /// Maximum number of names in a finding.
 const NAMES_MAX: usize = 1_000;
 /// Maximum number of groups whose authors are compared, since each needs a history search.
 const AUTHORS_COMPARED: usize = 20;
-/// Minimum time without a reply before a primary gets a note. The leader probes primaries about
-/// once a second.
-const SILENT_MS_MIN: DurationMs = 3_000;
 const SEE_PROMOTED: &str = "see 'A second primary' in docs/multi-region/active-passive.md";
 const SEE_GROUPS: &str = "cfgserver status one-copy";
 
@@ -61,9 +60,7 @@ pub(super) struct GroupIssues<'a> {
     observed: Vec<&'a GroupName>,
     /// Groups that external Sentinels monitor, with the addresses of those.
     foreign: Vec<(&'a GroupName, Vec<Address>)>,
-    /// Groups whose primary is unresponsive but not yet considered down, with the time since its
-    /// last reply.
-    silent: Vec<(&'a Group, DurationMs)>,
+    incidents: Vec<Incident<'a>>,
     /// Number of instances that have not finished their initial sync.
     pub(super) joining: u64,
 }
@@ -77,7 +74,9 @@ impl<'a> GroupIssues<'a> {
         electorate: usize,
     ) {
         for (address, member) in &group.members {
-            if let Some(since) = seen.get(address).and_then(down_since) {
+            // An instance in protected mode counts as down, and is reported for that cause.
+            let answers = seen.get(address).is_some_and(|sighting| sighting.refusal().is_some());
+            if let Some(since) = seen.get(address).and_then(down_since).filter(|_| !answers) {
                 self.down.push((*address, group, sources.now.since(since)));
             }
             let info = seen.get(address).and_then(|sighting| sighting.last_info.as_deref());
@@ -99,8 +98,7 @@ impl<'a> GroupIssues<'a> {
             self.quarantined.extend(why.map(|why| (*address, why)));
             self.joining += u64::from(member.joining && *address != group.primary);
         }
-        self.silent
-            .extend(silent_ms(sources, group, seen).map(|ms| (group, ms)));
+        self.incidents.extend(Incident::of_group(sources, group, seen));
         let refusals = write_refusals(sources, group, seen);
         if !refusals.is_empty() {
             self.refusing.push((&group.name, refusals));
@@ -150,7 +148,7 @@ impl<'a> GroupIssues<'a> {
             off,
             observed,
             foreign,
-            silent,
+            incidents,
             joining,
         } = next;
         self.down.extend(down);
@@ -169,7 +167,7 @@ impl<'a> GroupIssues<'a> {
         }
         self.observed.extend(observed);
         self.foreign.extend(foreign);
-        self.silent.extend(silent);
+        self.incidents.extend(incidents);
         self.joining += joining;
     }
 
@@ -189,35 +187,69 @@ impl<'a> GroupIssues<'a> {
         nodes: &[NodeRow],
         others: Vec<Finding>,
     ) -> Vec<Finding> {
-        let of = |health: GroupHealth| -> Vec<&GroupRow> {
-            let is = |row: &&GroupRow| row.condition.health == health;
-            groups.iter().filter(is).collect()
-        };
-        let mut one_copies = of(GroupHealth::OneCopy);
+        let together = |kind| Vec::from_iter(summarize(&Vec::from_iter(self.incidents_of(kind))));
+        let mut problems = Vec::from_iter(order_authority::only_watches(sources.state));
+        problems.extend(self.failing_clients(groups, together));
+        problems.extend(nodes::down(sources, nodes));
+        problems.extend(nodes::without_space(sources));
+        problems.extend(hosts_down(sources, hosts));
+        problems.extend(drains::overdue(sources));
+        problems.extend(self.at_risk(sources, groups, hosts, together));
+        problems.extend(nodes::unprotected(sources));
+        problems.extend(others);
+        problems.extend(nodes::complaints(sources));
+        problems
+    }
+
+    fn incidents_of(&self, kind: IncidentKind) -> impl Iterator<Item = &Incident<'a>> {
+        self.incidents.iter().filter(move |incident| incident.kind == kind)
+    }
+
+    /// Returns the problems from which clients suffer now. `incidents` builds the findings of one kind.
+    fn failing_clients(&self, groups: &[GroupRow], incidents: impl Fn(IncidentKind) -> Vec<Finding>) -> Vec<Finding> {
+        let mut problems = Vec::from_iter(without_primary(with_health(groups, GroupHealth::NoPrimary)));
+        problems.extend(incidents(IncidentKind::PrimarySilent));
+        problems.extend(incidents(IncidentKind::PrimaryLoading));
+        problems.extend(refusing(&self.refusing));
+        problems.extend(incidents(IncidentKind::RefusesNodes));
+        problems.extend(incidents(IncidentKind::WritesToReplica));
+        problems
+    }
+
+    /// Returns the problems that endanger the next failover.
+    fn at_risk(
+        &self,
+        sources: &StatusInput<'_>,
+        groups: &[GroupRow],
+        hosts: &Hosts,
+        incidents: impl Fn(IncidentKind) -> Vec<Finding>,
+    ) -> Vec<Finding> {
+        let mut one_copies = with_health(groups, GroupHealth::OneCopy);
         one_copies.retain(|row| !drains::is_degraded_by_drain(sources, row));
-        let all = [
-            order_authority::only_watches(sources.state),
-            without_primary(of(GroupHealth::NoPrimary)),
-            refusing(&self.refusing),
-            nodes::down(sources, nodes),
-            nodes::without_space(sources),
-            hosts_down(sources, hosts),
-            drains::overdue(sources),
-            self.instances_down(sources, hosts),
-            one_copy(one_copies),
-            confirmed_writes::unprotected(&self.unprotected),
-            self.promoted(),
-            self.only_keys(),
-            self.missing_keys(),
-            self.quarantined(),
-            certificates::of_instances(sources, &self.certificate_ends, certificates::URGENT),
-            self.outvoted(),
-            self.refusing_orders(),
-            nodes::unprotected(sources),
-            unknown(of(GroupHealth::Unknown)),
-        ];
-        let all = all.into_iter().flatten().chain(others);
-        all.chain(nodes::complaints(sources)).collect()
+        let troubled = [IncidentKind::PrimarySilent, IncidentKind::PrimaryLoading].map(|kind| self.incidents_of(kind));
+        let troubled = BTreeSet::from_iter(troubled.into_iter().flatten().map(|incident| incident.group.as_str()));
+        let mut unknowns = with_health(groups, GroupHealth::Unknown);
+        unknowns.retain(|row| !troubled.contains(row.name.as_str()));
+        let mut problems = Vec::from_iter(self.instances_down(sources, hosts));
+        problems.extend(incidents(IncidentKind::CannotRejoin));
+        problems.extend(incidents(IncidentKind::ReplicaStuck));
+        problems.extend(one_copy(one_copies));
+        problems.extend(confirmed_writes::unprotected(&self.unprotected));
+        problems.extend(self.promoted());
+        problems.extend(self.only_keys());
+        problems.extend(self.missing_keys());
+        problems.extend(self.quarantined());
+        problems.extend(incidents(IncidentKind::MissingUsers));
+        problems.extend(incidents(IncidentKind::WouldRefuseWrites));
+        problems.extend(certificates::of_instances(
+            sources,
+            &self.certificate_ends,
+            certificates::URGENT,
+        ));
+        problems.extend(self.outvoted());
+        problems.extend(self.refusing_orders());
+        problems.extend(unknown(unknowns));
+        problems
     }
 
     /// Reports instances that are down while their host is neither down nor drained.
@@ -235,7 +267,15 @@ impl<'a> GroupIssues<'a> {
                 } else {
                     "replica"
                 };
-                format!("down for {}: {role} of {}", format_duration(*ms), group.name)
+                // An instance that replies with an error, such as MISCONF, is running.
+                let seen = sources.sightings.sighting(group.id, *address);
+                let error = seen
+                    .filter(|seen| seen.link == LinkState::Connected)
+                    .and_then(|seen| seen.error);
+                let code = error.as_deref().and_then(|error| error.split(' ').next());
+                let code = code.filter(|code| code.len() > 1 && code.bytes().all(|byte| byte.is_ascii_uppercase()));
+                let reply = code.map(|code| format!(", replies {code}")).unwrap_or_default();
+                format!("down for {}: {role} of {}{reply}", format_duration(*ms), group.name)
             }
             _ => "are down".to_owned(),
         };
@@ -336,20 +376,6 @@ impl<'a> GroupIssues<'a> {
             &self.certificate_ends,
             certificates::SOON,
         ));
-        if let Some((group, ms)) = self.silent.iter().max_by_key(|(_, ms)| *ms) {
-            let names: Vec<&GroupName> = self.silent.iter().map(|(group, _)| &group.name).collect();
-            let (silent, limit) = (format_duration(*ms), format_duration(group.config.down_after_ms));
-            let primary = if names.len() == 1 {
-                "its primary has"
-            } else {
-                "primaries have"
-            };
-            let text = format!(
-                "{}: {primary} not replied for {silent} (considered down after {limit})",
-                subject(&names)
-            );
-            notes.push(note("primary-silent", "note", text, &names));
-        }
         for (end, names) in &self.off {
             let end = end.map(|end| format!(" {}", until(end, sources.times.wall)));
             let by = decided(sources, names, "failover");
@@ -392,12 +418,21 @@ impl<'a> GroupIssues<'a> {
     }
 }
 
-/// Returns how long a primary has been unresponsive without being considered down, if that is
-/// notable. Only on the leader, because other nodes may probe it just once a minute.
-fn silent_ms(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<DurationMs> {
-    let primary = seen.get(&group.primary).filter(|_| sources.node.leads())?;
-    let ms = sources.now.since(primary.ok_reply_at);
-    (primary.verdict == Verdict::Up && ms >= SILENT_MS_MIN).then_some(ms)
+/// Returns the present problems of one group. The status of the fleet has the same ones.
+pub(super) fn of_group(
+    sources: &StatusInput<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    condition: &GroupCondition,
+) -> Vec<Finding> {
+    let mut issues = GroupIssues::default();
+    issues.add(sources, group, seen, nodes::voting(sources));
+    let rows = [GroupRow::new(sources, group, condition.clone(), &[])];
+    let each = |kind| Vec::from_iter(issues.incidents_of(kind).filter_map(|one| summarize(&[one])));
+    let mut problems = Vec::from_iter(order_authority::only_watches(sources.state));
+    problems.extend(issues.failing_clients(&rows, each));
+    problems.extend(issues.at_risk(sources, &rows, &Hosts::default(), each));
+    problems
 }
 
 /// Formats hosts as `Sentinels on 10.0.0.1, 10.0.0.2 and 10.0.0.3`. Omits the ports, which are often unknown.
@@ -489,6 +524,10 @@ fn of_groups(kind: &str, groups: &[&GroupRow], text: String, brief: impl Fn(u64)
     })
 }
 
+fn with_health(groups: &[GroupRow], health: GroupHealth) -> Vec<&GroupRow> {
+    groups.iter().filter(|row| row.condition.health == health).collect()
+}
+
 fn without_primary(groups: Vec<&GroupRow>) -> Option<Finding> {
     let text = match groups.as_slice() {
         [row] => {
@@ -505,6 +544,10 @@ fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
     // A replica that cannot be promoted still has the data, so its group is not reported as having no healthy replica.
     let alone = groups.iter().all(|row| row.condition.copies <= 1);
     let text = match (groups.as_slice(), alone) {
+        ([row], true) if row.condition.reason == NO_KNOWN_REPLICA => format!(
+            "has no healthy replica and cannot fail over: {NO_KNOWN_REPLICA}. Start one; if one is running, check its masterauth and \
+             the primary's protected-mode"
+        ),
         ([row], true) => format!("has no healthy replica and cannot fail over: {}", row.condition.reason),
         ([row], false) => format!("cannot fail over: {}", row.condition.reason),
         (_, true) => format!("have no healthy replica and cannot fail over: {SEE_GROUPS}"),

@@ -88,7 +88,7 @@ impl<'a> GroupScan<'a> {
         self.hosts.add(sources, group, seen);
         self.found.add(sources, group, seen, electorate);
         self.places.add(group, zones);
-        let row = condition.map(|condition| GroupRow::new(sources.state, group, condition));
+        let row = condition.map(|condition| GroupRow::new(sources, group, condition, &[]));
         self.attention.extend(row);
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::Ineligible;
 use cfgserver_failover::planner::{Selection, failover_blocker};
-use cfgserver_model::{Address, DurationMs, Group, Role, Sighting, Verdict};
+use cfgserver_model::{Address, DurationMs, Group, GroupMode, Role, SetupFault, Sighting, Verdict};
 use cfgserver_state::Zones;
 use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::confirmed_writes::{self, ConfirmedWrites};
 use super::judge::assess;
 use super::lag::replication_lag;
+use super::suspects::PrimaryTrouble;
 use super::write_refusals::write_refusals;
-use super::{GroupCondition, MemoryUse, SnapshotOrigin, StatusInput, down_since};
+use super::{Finding, GroupCondition, LastSwitch, MemoryUse, SnapshotOrigin, StatusInput, down_since, findings};
 
 /// The status of a group and its instances. Field names and meanings are a stable JSON interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +26,15 @@ pub struct GroupStatus {
     pub name: String,
     #[serde(flatten)]
     pub condition: GroupCondition,
+    /// The problems of the fleet status that concern this group, worst first.
+    pub problems: Vec<Finding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_switch: Option<LastSwitch>,
     /// The blocker of an automatic failover; empty if none.
     pub held_back: String,
+    /// The nodes only watch the group, and refuse a manual failover too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_observed: bool,
     /// Why the primary refuses writes, though it is up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refuses_writes: Vec<String>,
@@ -82,6 +90,12 @@ pub struct InstanceRow {
     pub is_bridge: bool,
     /// Whether the instance responds.
     pub state: InstanceState,
+    /// The primary still counts as up, but does not reply or is loading its data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_out_of_service: bool,
+    /// How long such a primary has not replied, in milliseconds, if it still accepts connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silent_ms: Option<DurationMs>,
     /// How long the instance has been down, in milliseconds; `None` if it is not down.
     pub down_ms: Option<DurationMs>,
     /// Replication lag of a replica, in bytes; `None` if unknown.
@@ -165,7 +179,10 @@ impl GroupStatus {
         Self {
             source: sources.source(),
             name: group.name.to_string(),
+            problems: findings::of_group(sources, group, &seen, &condition),
+            last_switch: LastSwitch::of(sources, group),
             held_back: failover_blocker(group, sources.times).map_or_else(String::new, |held| held.to_string()),
+            is_observed: group.config.mode == GroupMode::Observe,
             refuses_writes: write_refusals(sources, group, &seen),
             cannot_fail_over: super::nodes::failover_obstacle(sources, group).unwrap_or_default(),
             warnings: of_primary
@@ -175,6 +192,10 @@ impl GroupStatus {
             notes: unproven_restart(group, seen.get(&group.primary))
                 .into_iter()
                 .chain(confirmed_writes::notes(sources, group, &seen))
+                .chain(SetupFault::describe_all(
+                    &group.name,
+                    &SetupFault::of_trade_offs(group, &seen),
+                ))
                 .collect(),
             hides_users: sources.sightings.hides_users(group),
             servers: servers.collect(),
@@ -236,6 +257,7 @@ fn instance(
     let info = |address: Address| seen.get(&address).and_then(|sighting| sighting.last_info.as_deref());
     let own = info(address);
     let is_primary = address == group.primary;
+    let trouble = is_primary.then(|| PrimaryTrouble::of(sources, group, seen)).flatten();
     let lag = replication_lag(group, address, seen);
     let memory = own.map(|own| own.memory).unwrap_or_default();
     InstanceRow {
@@ -245,6 +267,13 @@ fn instance(
         is_primary,
         is_bridge: group.bridges.contains(&address),
         state: sighting.map_or(InstanceState::Unknown, state),
+        is_out_of_service: trouble.is_some(),
+        silent_ms: match trouble {
+            Some(PrimaryTrouble::Silent { since }) if sighting.is_some_and(|seen| !seen.refused) => {
+                Some(sources.now.since(since))
+            }
+            _ => None,
+        },
         down_ms: sighting.and_then(down_since).map(|since| sources.now.since(since)),
         behind_bytes: lag.map(|lag| lag.bytes),
         behind_ms: lag.map(|lag| lag.ms),

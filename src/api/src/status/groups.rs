@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::group::instance_rows;
 use super::judge::assess;
-use super::{GroupHealth, GroupRow, InstanceRow, Load, LoadHistory, SnapshotOrigin, StatusInput};
+use super::{GroupHealth, GroupRow, InstanceRow, Load, LoadHistory, SnapshotOrigin, StatusInput, findings};
 
 /// Maximum number of groups in a list.
 const ROWS_MAX: usize = 2_000;
@@ -118,6 +118,14 @@ impl GroupList {
     }
 }
 
+/// Returns the row of a group, with the kinds of its problems.
+pub(super) fn row(sources: &StatusInput<'_>, group: &Group) -> GroupRow {
+    let seen = sources.seen(group);
+    let (condition, _) = assess(sources, group, &seen);
+    let problems = findings::of_group(sources, group, &seen, &condition);
+    GroupRow::new(sources, group, condition, &problems)
+}
+
 fn listed(sources: &StatusInput<'_>, group: &Group, shared: &GroupFilter) -> Option<ListedGroup> {
     let pools = sources.state.pools_of(&group.name);
     let is_listed = match shared {
@@ -150,8 +158,9 @@ fn listed(sources: &StatusInput<'_>, group: &Group, shared: &GroupFilter) -> Opt
         }
         GroupFilter::Text(_) | GroupFilter::Hosts(_) | GroupFilter::Only(_) => Vec::new(),
     };
+    let problems = findings::of_group(sources, group, &seen, &condition);
     Some(ListedGroup {
-        row: GroupRow::new(sources.state, group, condition),
+        row: GroupRow::new(sources, group, condition, &problems),
         servers,
         instances,
         load: None,

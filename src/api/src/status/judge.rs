@@ -12,7 +12,10 @@ use cfgserver_model::text::{count, shell};
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
 
-use super::{GroupCondition, GroupHealth, GroupRow, StatusInput, down_since, nodes};
+use super::suspects::PrimaryTrouble;
+use super::{Finding, GroupCondition, GroupHealth, GroupRow, LastSwitch, StatusInput, down_since, nodes};
+
+pub(super) const NO_KNOWN_REPLICA: &str = "no replica is known";
 
 /// Maximum number of replicas named in a reason.
 const NAMED_MAX: usize = 2;
@@ -41,16 +44,30 @@ pub(super) fn assess(
 
 /// Whether a group is healthy. Cheaper than [`assess`], and all that is shown for most groups.
 pub(super) fn is_healthy(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
-    health(sources, group, seen, || look(sources, group, seen, has_candidate)) == GroupHealth::Ok
+    health(sources, group, seen, || has_successor(sources, group, seen)) == GroupHealth::Ok
+}
+
+/// Whether a replica could take over.
+pub(super) fn has_successor(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
+    look(sources, group, seen, has_candidate)
 }
 
 impl GroupRow {
-    pub(super) fn new(state: &State, group: &Group, condition: GroupCondition) -> Self {
-        let pools = state.pools_of(&group.name).iter();
+    pub(super) fn new(
+        sources: &StatusInput<'_>,
+        group: &Group,
+        condition: GroupCondition,
+        problems: &[Finding],
+    ) -> Self {
+        let pools = sources.state.pools_of(&group.name).iter();
+        let mut problems = Vec::from_iter(problems.iter().map(|problem| problem.kind.clone()));
+        problems.dedup();
         Self {
             name: group.name.to_string(),
             condition,
             pools: pools.map(ToString::to_string).collect(),
+            problems,
+            last_switch: LastSwitch::of(sources, group),
         }
     }
 }
@@ -112,8 +129,11 @@ fn describe(
             let or = former.map(|former| format!("; {former}")).unwrap_or_default();
             format!("the primary was restarted, possibly without its data{or}")
         }
-        GroupHealth::OneCopy => against_replicas(selection),
-        GroupHealth::Unknown => unknown(primary),
+        GroupHealth::OneCopy => against_replicas(group, selection),
+        GroupHealth::Unknown => match PrimaryTrouble::of(sources, group, seen) {
+            Some(trouble) => trouble.describe(group, seen, sources.now),
+            None => unknown(primary),
+        },
     };
     let primary_has = u64::from(health != GroupHealth::NoPrimary);
     GroupCondition {
@@ -147,6 +167,10 @@ fn health(
 ) -> GroupHealth {
     if let Some(health) = without_primary(group, seen) {
         return health;
+    }
+    // The nodes have yet to decide whether such a primary is lost.
+    if PrimaryTrouble::of(sources, group, seen).is_some() {
+        return GroupHealth::Unknown;
     }
     if can_fail_over() || is_alone_on_purpose(sources.state, group) {
         GroupHealth::Ok
@@ -200,11 +224,13 @@ fn why_not_replaced(
     match failover_blocker(group, sources.times) {
         _ if group.failover.is_some() => "a failover is in progress".to_owned(),
         Some(FailoverBlocker::NoGoodReplica) => match selection.countdown(sources.times.log) {
-            Some(when) => format!("failover {when}: {}", against_replicas(selection)),
-            None => against_replicas(selection) + &with_unproven_copy(group, seen, selection).unwrap_or_default(),
+            Some(when) => format!("failover {when}: {}", against_replicas(group, selection)),
+            None => {
+                against_replicas(group, selection) + &with_unproven_copy(group, seen, selection).unwrap_or_default()
+            }
         },
         // With all instances down, report the replicas: they are what needs repair, not the failover backoff.
-        Some(FailoverBlocker::Braked(_)) if all_are_down => against_replicas(selection),
+        Some(FailoverBlocker::Braked(_)) if all_are_down => against_replicas(group, selection),
         // The monitored instance is itself a replica: SENTINEL MONITOR was given the wrong address.
         Some(FailoverBlocker::NoReplica) if follows.is_some() => {
             let other = follows.map(|other| other.to_string()).unwrap_or_default();
@@ -251,18 +277,26 @@ fn with_unproven_copy(group: &Group, seen: &BTreeMap<Address, Sighting>, selecti
     ))
 }
 
-fn against_replicas(selection: &Selection) -> String {
+fn against_replicas(group: &Group, selection: &Selection) -> String {
     if selection.ineligible.is_empty() {
-        return "no replica is known".to_owned();
+        return NO_KNOWN_REPLICA.to_owned();
     }
     let named = selection.ineligible.iter().take(NAMED_MAX);
     let named: Vec<String> = named
         .map(|(address, unfit)| format!("replica {address} {unfit}"))
         .collect();
-    match selection.ineligible.len().saturating_sub(NAMED_MAX) {
+    let reasons = match selection.ineligible.len().saturating_sub(NAMED_MAX) {
         0 => named.join("; "),
         more => format!("{}; and {more} more", named.join("; ")),
+    };
+    if !reasons.contains(Ineligible::OLD_DATA_HINT) {
+        return reasons;
     }
+    format!(
+        "{}. To accept the loss: cfgserver failover {}",
+        reasons.replace(Ineligible::OLD_DATA_HINT, ""),
+        shell::operand_with(&group.name, "--allow-old-data")
+    )
 }
 
 fn unknown(primary: Option<&Sighting>) -> String {

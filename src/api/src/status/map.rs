@@ -7,7 +7,6 @@
 
 mod cells;
 mod moves;
-mod suspects;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -18,7 +17,7 @@ use std::net::IpAddr;
 use cfgserver_model::{DurationMs, Instant, Revision};
 use serde::Serialize;
 
-use self::suspects::{Suspect, SuspectRow};
+use super::suspects::{Suspect, SuspectRow};
 use super::{SnapshotOrigin, StatusInput, fleet_size};
 
 /// Refresh interval per group, in milliseconds, when neither revision nor verdicts changed.

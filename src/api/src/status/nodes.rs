@@ -179,8 +179,19 @@ pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
         finding(kind, "node", nodes.iter(), format!("{verb}{more}"), brief)
     });
     found
+        .chain(taken_http_port(&all))
         .chain(certificates::of_node(sources, certificates::URGENT))
         .collect()
+}
+
+fn taken_http_port(all: &BTreeMap<NodeId, NodeWarnings>) -> Option<Finding> {
+    let port = all.values().find_map(|told| told.taken_http_port)?;
+    let nodes = Vec::from_iter(all.iter().filter(|(_, told)| told.taken_http_port.is_some()));
+    let text = format!(
+        "no web UI and no metrics, because another program has port {port}. Stop that program, or change http-listen and restart the node"
+    );
+    let brief = |number| format!("{} no HTTP port", count_have(number, "node"));
+    finding("http-port-taken", "node", nodes.iter().map(|(id, _)| id), text, brief)
 }
 
 /// How to report one complaint: its kind, a predicate, a text suffix, and the singular and plural

@@ -4,15 +4,18 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss_with_verdict, shell};
-use cfgserver_model::{DurationMs, GroupName, LostWrites, Revision, Timestamp, WriteLoss};
+use cfgserver_model::{DurationMs, GroupName, LostWrites, OrderBy, Revision, Timestamp, WriteLoss};
 use cfgserver_state::HistoryEvent;
 
 use super::findings::finding;
-use super::{Finding, GroupHealth, GroupRow, StatusInput};
+use super::last_switch::ago_ms;
+use super::{Finding, GroupHealth, GroupRow, StatusInput, groups};
 
 /// How long an incident is reported. Event alerts look back ten minutes from when they first
 /// observe it.
 pub(super) const RECENT_MS: DurationMs = 11 * 60_000;
+/// Maximum number of recent failovers that are listed.
+const FAILOVERS_MAX: usize = 200;
 
 /// Reports recently lost writes and aborted switches. `groups` are the unhealthy groups.
 pub(super) fn problems(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Finding> {
@@ -22,10 +25,23 @@ pub(super) fn problems(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Fi
         .collect()
 }
 
+/// Returns the groups whose last switch was a recent failover, the latest first.
+pub(super) fn failed_over(sources: &StatusInput<'_>) -> Vec<GroupRow> {
+    let mut recent = Vec::new();
+    for group in sources.state.groups_by_name() {
+        let failover = group.switches.last().filter(|switch| switch.automatic);
+        if let Some(ms) = failover.and_then(|switch| ago(sources, switch.at)) {
+            recent.push((ms, group));
+        }
+    }
+    recent.order_by_key(|(ms, _)| *ms);
+    let latest = recent.into_iter().take(FAILOVERS_MAX);
+    latest.map(|(_, group)| groups::row(sources, group)).collect()
+}
+
 /// Returns the time since `at`, if it is within `RECENT_MS`.
 fn ago(sources: &StatusInput<'_>, at: Timestamp) -> Option<DurationMs> {
-    let ago_ms = sources.times.log.0.saturating_sub(at.0);
-    (ago_ms < RECENT_MS).then_some(ago_ms)
+    Some(ago_ms(sources, at)).filter(|ms| *ms < RECENT_MS)
 }
 
 fn lost_writes(sources: &StatusInput<'_>) -> Option<Finding> {
@@ -61,7 +77,7 @@ fn given_up(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Option<Finding> {
     let records = sources.state.history().before(Revision::MAX);
     let recent = records.map_while(|(_, record)| Some((record, ago(sources, record.at)?)));
     let failed = recent.filter_map(|(record, _)| match &record.what {
-        HistoryEvent::Switched(switched) if switched.fault.is_some() => Some(&switched.group),
+        HistoryEvent::Switched(switched) if switched.is_aborted() => Some(&switched.group),
         _ => None,
     });
     let is_meant =

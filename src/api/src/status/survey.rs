@@ -18,17 +18,19 @@ use super::nodes::is_drained;
 use super::redis_clusters::RedisClustersSummary;
 use super::{
     Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, NodeRow, PoolRow, SinceApply, StatusInput,
-    TruncatedRows, ZoneRow, places, recent,
+    TruncatedRows, ZoneRow, groups, places, recent,
 };
 
 /// Maximum rows per list, which keeps the document below a few megabytes for any fleet.
 const ROWS_MAX: usize = 2_000;
+/// Up to so many groups, the status lists them all.
+const SMALL_FLEET_GROUPS: usize = 20;
 /// Maximum number of example names per problem.
 const EXAMPLES_MAX: usize = 5;
 
 /// A fleet status snapshot, plus data for metrics that the JSON document omits.
 pub struct FleetSurvey<'a> {
-    /// The snapshot, without the rows of hosts and replicas.
+    /// The snapshot, without the rows of hosts, replicas and healthy groups.
     pub status: FleetStatus,
     /// The health of every group, in the order of their names.
     pub health: Vec<(&'a Group, GroupHealth)>,
@@ -55,6 +57,11 @@ impl FleetStatus {
         status.replicas = replicas.iter().take(ROWS_MAX).map(ScannedReplica::row).collect();
         status.left_out.replicas = (replica_count - status.replicas.len()) as u64;
         status.hosts = host_rows(sources, &hosts, &Zones::of(sources.state));
+        if sources.state.group_count() <= SMALL_FLEET_GROUPS {
+            let all = sources.state.groups_by_name();
+            status.all_groups = all.map(|group| groups::row(sources, group)).collect();
+        }
+        status.failed_over = recent::failed_over(sources);
         status.truncate(ROWS_MAX);
         status
     }
@@ -168,6 +175,8 @@ impl<'a> FleetSurvey<'a> {
             regions,
             hosts: Vec::new(),
             proxies: None,
+            all_groups: Vec::new(),
+            failed_over: Vec::new(),
             attention,
             one_place,
             replicas: Vec::new(),
@@ -345,7 +354,11 @@ fn was_changed(state: &State, group: &Group) -> bool {
     // A group that predates inheritance has no record of its overrides, so none are checked.
     let own = group.own.names.iter().flatten();
     let mut own = own.filter_map(|name| settings::find(name.as_bytes()));
-    config != group.config
-        || applied.instances.iter().any(is_missing)
-        || own.any(|row| may_be_in_file(row) && !is_given(row))
+    // As in `plan`: a file need not have passwords, nor a value that the group would inherit anyway.
+    let is_drift = |row: &settings::SettingSpec| {
+        let differs =
+            || settings::settings_of_row(&group.config, row) != settings::settings_of_row(&state.inherited(group), row);
+        may_be_in_file(row) && !is_given(row) && !row.is_secret && differs()
+    };
+    config != group.config || applied.instances.iter().any(is_missing) || own.any(is_drift)
 }

@@ -9,7 +9,7 @@ use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::{Deserialize, Serialize};
 
 use super::{RedisClusterStatus, SnapshotOrigin};
-use crate::status::{FleetStatus, GroupStatus, ProxyPool, ProxyRow};
+use crate::status::{Finding, FleetStatus, GroupStatus, ProxyPool, ProxyRow};
 
 /// The kinds of document that are completed with follow-up requests, so that every client gets what
 /// the CLI shows.
@@ -33,14 +33,32 @@ pub trait Document {
     /// Merges the replies, given in request order. A missing or error reply is skipped or shown in
     /// the document.
     fn add(&mut self, replies: &[Reply]);
+
+    /// Reports that the follow-up requests got no reply.
+    fn add_silent_leader(&mut self) {}
 }
 
 fn request(words: &[&str]) -> Request {
     Request(words.iter().map(|word| word.as_bytes().to_vec().into()).collect())
 }
 
+fn silent_leader() -> Finding {
+    Finding {
+        kind: "leader-silent".to_owned(),
+        what: "the leader".to_owned(),
+        text: "is not responding, so failovers may wait for an election: cfgserver node list".to_owned(),
+        brief: "the leader is not responding".to_owned(),
+        count: 1,
+        names: Vec::new(),
+    }
+}
+
 /// The document of `cfgserver status`.
 impl Document for FleetStatus {
+    fn add_silent_leader(&mut self) {
+        self.add_problems(std::iter::once(silent_leader()));
+    }
+
     fn further(&self) -> Vec<Request> {
         // Without a leader, these requests would wait for one longer than the client's timeout. If `proxies` is set,
         // the node has already completed the document.
@@ -114,6 +132,12 @@ impl NamedStatus {
 }
 
 impl Document for NamedStatus {
+    fn add_silent_leader(&mut self) {
+        if let Self::Group(status) = self {
+            status.problems.push(silent_leader());
+        }
+    }
+
     fn further(&self) -> Vec<Request> {
         match self {
             Self::RedisCluster(_) => Vec::new(),

@@ -16,7 +16,10 @@ pub(super) fn write_refusals(
     let Some(primary) = seen.get(&group.primary).filter(|one| one.verdict == Verdict::Up) else {
         return Vec::new();
     };
-    let own = primary.write_refusals.iter().map(|refusal| in_words(*refusal));
+    let own = primary
+        .write_refusals
+        .iter()
+        .map(|refusal| format!("{} ({})", in_words(*refusal), remedy(*refusal)));
     own.chain(read_only(sources, group, primary)).collect()
 }
 
@@ -48,6 +51,15 @@ pub(super) fn in_words(refusal: WriteRefusal) -> String {
         WriteRefusal::Connections { limit } => {
             format!("maxclients: new connections are refused because the limit of {limit} is reached")
         }
+    }
+}
+
+fn remedy(refusal: WriteRefusal) -> &'static str {
+    match refusal {
+        WriteRefusal::Memory { .. } => "raise maxmemory, or delete data",
+        WriteRefusal::AppendOnlyFile | WriteRefusal::Snapshot => "free disk space",
+        WriteRefusal::Replicas { .. } => "start the replicas, or lower min-replicas-to-write",
+        WriteRefusal::Connections { .. } => "raise maxclients, or find idle clients with CLIENT LIST",
     }
 }
 

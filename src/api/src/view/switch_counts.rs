@@ -74,7 +74,10 @@ impl SwitchCounts {
     }
 
     fn count(&mut self, revision: Revision, switched: &SwitchRecord) {
-        let is_given_up = switched.fault.is_some();
+        let is_given_up = switched.is_aborted();
+        if switched.fault.is_some() && !is_given_up {
+            return;
+        }
         *self.counts.entry((switched.kind.word(), is_given_up)).or_default() += 1;
         if is_given_up {
             return;

@@ -1,8 +1,6 @@
 //! `cfgserver drain` and `cfgserver undrain`: shows the impact of a drain, starts it, and waits
 //! until the hosts can be rebooted or are back in service.
 
-use std::net::IpAddr;
-
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
@@ -13,9 +11,11 @@ use cfgserver_maintenance::planned_work::{DrainPhase, DrainPlan, DrainRow, STUCK
 use cfgserver_model::text::{count, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{DurationMs, Timestamp};
 
+use super::host_names::addresses_of;
 use super::progress_bar::{Progress, ProgressUnit, WorkBar};
 use super::run::{
-    POLL_INTERVAL, is_confirmed, remaining_work_with_retry, report_refusal, run_command, send_change, send_command,
+    POLL_INTERVAL, acknowledge, is_confirmed, remaining_work_with_retry, report_refusal, run_command, send_change,
+    send_command,
 };
 use super::{DrainOptions, DrainedHosts, UndrainOptions};
 
@@ -37,8 +37,12 @@ pub fn drain(
 ) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let seconds = of.for_ms.unwrap_or(CHECK_DURATION_MS).div_ceil(1_000).to_string();
+        let mut hosts = Vec::new();
+        for host in &of.hosts {
+            hosts.extend(addresses_of(nodes, host).await?);
+        }
         let mut words = vec!["CFG", "DRAIN"];
-        words.extend(of.hosts.iter().map(String::as_str));
+        words.extend(hosts.iter().map(String::as_str));
         words.extend(["FOR", &seconds, "REASON", &operator.reason]);
         let flags = [
             (options.partly, "PARTLY"),
@@ -190,22 +194,13 @@ fn time(wall: Timestamp) -> String {
     wall.date_and_time().1
 }
 
-/// Resolves a host to its IP addresses as known to the nodes.
-async fn addresses(nodes: &ClusterClient, host: &str) -> anyhow::Result<Vec<String>> {
-    if let Ok(ip) = host.parse::<IpAddr>() {
-        return Ok(vec![ip.to_canonical().to_string()]);
-    }
-    let check = ["CFG", "DRAIN", host, "FOR", "1", "CHECK"];
-    let plan: DrainPlan = nodes.query_document(&check).await?.map_err(anyhow::Error::msg)?;
-    Ok(plan.hosts)
-}
-
 /// Runs `cfgserver undrain`; returns the exit code.
 pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let host = options.host.as_str();
-        let hosts = addresses(nodes, host).await?;
-        let was_drained = options.wait && !rows(nodes, &hosts).await?.is_empty();
+        let hosts = addresses_of(nodes, host).await?;
+        // This only words the message, and the user may lack the permission to ask.
+        let was_drained = !rows(nodes, &hosts).await.is_ok_and(|rows| rows.is_empty());
         let forget = options.forget.then_some("FORGET");
         // A host name may have several addresses, and all of them were drained.
         for address in &hosts {
@@ -213,6 +208,14 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
             send_command(operator, nodes, &words).await?;
         }
         if !options.wait {
+            let result = match (was_drained, options.forget) {
+                (false, _) => format!("{host} was not drained."),
+                (true, true) => format!("Ended the drain of {host}. The primaries stay where they are."),
+                (true, false) => {
+                    format!("Ended the drain of {host}. Its primaries move back once its instances are in sync.")
+                }
+            };
+            acknowledge(&result);
             return Ok(EXIT_OK);
         }
         loop {

@@ -1,18 +1,22 @@
 //! `cfgserver failover`: switches the primary of one group, without losing writes where possible.
 
+use std::io::{self, IsTerminal as _};
+
 use anyhow::bail;
 use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState};
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, strip_error_code};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::Fields;
-use cfgserver_client::terminal::say;
+use cfgserver_client::terminal::{confirm, say};
 use cfgserver_io::clock::Clock;
-use cfgserver_model::DurationMs;
 use cfgserver_model::text::{count, data_size, format_duration, shell};
-use cfgserver_state::sentinel::errors::{ErrorReplyKind, split_code};
+use cfgserver_model::{DurationMs, HostPort};
+use cfgserver_state::sentinel::errors::{ErrorReplyKind, FAILOVER_IN_PROGRESS, split_code};
 use clap::Args;
+use serde_json::json;
 
+use super::host_names::{ip_of, resolve_among};
 use super::run::{CommandRefused, POLL_INTERVAL, is_confirmed, run_command, send_command};
 use crate::status::is_at;
 
@@ -23,6 +27,8 @@ const FAILOVER_TIMEOUT_MS: DurationMs = 60_000;
 const REPLICA_CONNECT_TIMEOUT_MS: DurationMs = 2_000;
 /// How long to wait for the failover to become visible. A lagging node reports it late.
 const FAILOVER_START_TIMEOUT_MS: DurationMs = 2_000;
+/// A primary that keeps its connections may be silent for this long because of a fork or a slow command.
+const STALL_MS: DurationMs = 3_000;
 
 pub const FAILOVER_HELP: &str = "\
 Promotes a replica to be the group's new primary. If the current primary is healthy, this is a switchover and no writes are lost.
@@ -40,7 +46,7 @@ pub struct FailoverOptions {
     #[arg(value_name = "GROUP")]
     group: String,
     /// Replica to promote [default: the best replica]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     to: Option<String>,
     /// Allow a replica with stale or no data; with --to, any reachable member
     #[arg(long)]
@@ -51,78 +57,276 @@ pub struct FailoverOptions {
     /// Skip the confirmation prompt, even if writes may be lost
     #[arg(short, long)]
     yes: bool,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// How a failover has ended.
+enum Outcome {
+    Switched {
+        primary: String,
+        after_ms: DurationMs,
+    },
+    /// The failover was aborted or has not finished, with the message for the operator.
+    Failed(String),
+    /// The primary cannot take part in a switchover, for this reason.
+    NeedsForce(String),
+}
+
+/// One run of `cfgserver failover`.
+struct Failover<'a> {
+    options: &'a FailoverOptions,
+    operator: &'a Operator,
+    nodes: &'a ClusterClient,
+    /// The address of `--to`.
+    to: Option<String>,
 }
 
 /// Runs `cfgserver failover`; returns the exit code.
 pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
-        let asked = nodes
-            .query_document::<GroupStatus>(&["CFG", "STATUS", &options.group])
-            .await?;
-        let group = asked.map_err(|refusal| match ErrorReplyKind::of(&refusal) {
-            ErrorReplyKind::NoSuchGroup => CommandRefused(format!("there is no group {}", options.group)),
-            _ => CommandRefused(refusal),
-        })?;
-        let target = options.target(&group)?;
-        if options.check && !options.allow_old_data {
-            check_candidates(&group, target)?;
+        let group = settled_status(nodes, &options.group).await?;
+        if let Some(why) = obstacle(&group).filter(|_| options.check) {
+            bail!(CommandRefused(why));
         }
-        let words = ["SENTINEL", "FAILOVER", &group.name];
-        let to = target.map_or_else(Vec::new, |row| vec!["TO", row.address.as_str()]);
-        let why = match options.switchover_blocker(&group) {
-            Some(why) => why,
-            None if options.check => {
-                say(&format!("{}: no writes will be lost.\n", change(&group, target)));
-                return Ok(EXIT_OK);
-            }
-            None => match coordinate(operator, nodes, &[&words[..], &["COORDINATED"], &to].concat()).await? {
-                Some(why) => why,
-                None => return wait(&group, target, nodes).await,
-            },
+        let to = options.target(&group).await?.map(|row| row.address.clone());
+        let run = Failover {
+            options,
+            operator,
+            nodes,
+            to,
         };
-        nodes.print(&format!(
-            "{}: {why}.\n{}\n",
-            change(&group, target),
-            loss(&group, target) + &overwritten(&group, target.filter(|_| options.allow_old_data))
-        ));
+        if options.check && !options.allow_old_data {
+            check_candidates(&group, run.target(&group))?;
+        }
+        match options.switchover_blocker(&group) {
+            Some(why) => run.force(&group, &why).await,
+            None => run.switch_over(&group).await,
+        }
+    })
+}
+
+async fn read_status(nodes: &ClusterClient, name: &str) -> anyhow::Result<GroupStatus> {
+    let asked = nodes.query_document::<GroupStatus>(&["CFG", "STATUS", name]).await?;
+    let group = asked.map_err(|refusal| match ErrorReplyKind::of(&refusal) {
+        ErrorReplyKind::NoSuchGroup => CommandRefused(format!("there is no group {name}")),
+        _ => CommandRefused(refusal),
+    })?;
+    Ok(group)
+}
+
+/// Reads the status. A primary that has only stalled gets a moment to reply, because it can then hand over without loss.
+async fn settled_status(nodes: &ClusterClient, name: &str) -> anyhow::Result<GroupStatus> {
+    let clock = Clock::start();
+    let since = clock.now();
+    loop {
+        let group = read_status(nodes, name).await?;
+        let is_stalled = |row: &InstanceRow| row.silent_ms.is_some_and(|ms| ms < STALL_MS);
+        if !group.instances.iter().any(is_stalled) || clock.now().since(since) >= STALL_MS {
+            return Ok(group);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Failover<'_> {
+    fn target<'a>(&self, group: &'a GroupStatus) -> Option<&'a InstanceRow> {
+        group
+            .instances
+            .iter()
+            .find(|row| Some(&row.address) == self.to.as_ref())
+    }
+
+    fn request<'a>(&'a self, group: &'a GroupStatus, option: Option<&'a str>) -> Vec<&'a str> {
+        let to = self.to.iter().flat_map(|to| ["TO", to.as_str()]);
+        ["SENTINEL", "FAILOVER", &group.name]
+            .into_iter()
+            .chain(option)
+            .chain(to)
+            .collect()
+    }
+
+    /// Replaces a primary that seems healthy, without losing writes.
+    async fn switch_over(&self, group: &GroupStatus) -> anyhow::Result<u8> {
+        let warnings = self.warn_of_logins(group);
+        if self.options.check {
+            self.tell(&format!(
+                "{}: no writes will be lost.",
+                change(group, self.target(group))
+            ));
+            return Ok(self.report(group, None, false));
+        }
+        // Scripts that have no terminal go on, as they always have.
+        if warnings > 0 && !self.options.yes && io::stdin().is_terminal() && !confirm("Switch over anyway?")? {
+            return Ok(EXIT_FAILED);
+        }
+        let outcome = match coordinate(self.operator, self.nodes, &self.request(group, Some("COORDINATED"))).await {
+            Ok(Some(why)) => Ok(Outcome::NeedsForce(why)),
+            Ok(None) => wait(group, self.target(group), self.nodes).await,
+            Err(error) => Err(error),
+        };
+        // The primary may have failed a moment ago, before any node could tell.
+        if !matches!(outcome, Ok(Outcome::Switched { .. }))
+            && let Ok(now) = read_status(self.nodes, &group.name).await
+            && now.condition.primary == group.condition.primary
+            && let Some(why) = self.options.switchover_blocker(&now)
+        {
+            return self.force(&now, &why).await;
+        }
+        match outcome? {
+            Outcome::NeedsForce(why) => self.force(group, &why).await,
+            outcome => Ok(self.finish(group, outcome, false)),
+        }
+    }
+
+    /// Replaces a primary that cannot hand over, for the reason `why`.
+    async fn force(&self, group: &GroupStatus, why: &str) -> anyhow::Result<u8> {
+        let (options, target) = (self.options, self.target(group));
+        let risk = loss(group, target) + &overwritten(group, target.filter(|_| options.allow_old_data));
+        self.tell(&format!("{}: {why}.\n{risk}", change(group, target)));
+        if self.awaits_verdict(group) {
+            self.tell(&format!(
+                "With confirming-replicas, the primary is replaced once it counts as down, after at most {}.",
+                format_duration(group.down_after_ms)
+            ));
+        }
         if options.check {
-            return Ok(EXIT_OK);
+            return Ok(self.report(group, None, true));
         }
         if !is_confirmed(options.yes, "failover", "Fail over anyway?")? {
             return Ok(EXIT_FAILED);
         }
-        let old: &[&str] = if options.allow_old_data {
-            &["ALLOW-OLD-DATA"]
+        let clock = Clock::start();
+        let since = clock.now();
+        let mut now = read_status(self.nodes, &group.name).await?;
+        while self.awaits_verdict(&now) && clock.now().since(since) < group.down_after_ms {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            now = read_status(self.nodes, &group.name).await?;
+        }
+        // The nodes may have failed over meanwhile, and their new primary must not be replaced too.
+        if now.condition.primary == group.condition.primary {
+            let old_data = options.allow_old_data.then_some("ALLOW-OLD-DATA");
+            let sent = send_command(self.operator, self.nodes, &self.request(group, old_data)).await;
+            // If the nodes have just begun the same failover, its end is the answer.
+            let is_begun = |error: &anyhow::Error| {
+                let refusal = error.downcast_ref::<CommandRefused>();
+                self.to.is_none() && refusal.is_some_and(|refusal| refusal.0 == FAILOVER_IN_PROGRESS)
+            };
+            if let Some(error) = sent.err().filter(|error| !is_begun(error)) {
+                return Err(error);
+            }
+        } else if self.to.as_ref().is_some_and(|to| *to != now.condition.primary) {
+            bail!(CommandRefused(format!(
+                "{} has become the primary meanwhile",
+                now.condition.primary
+            )));
+        }
+        let outcome = wait(group, target, self.nodes).await?;
+        Ok(self.finish(group, outcome, true))
+    }
+
+    /// Whether the nodes would refuse the failover for now: with `confirming-replicas`, a primary that counts as up must hand over.
+    fn awaits_verdict(&self, group: &GroupStatus) -> bool {
+        let is_silent = group.problems.iter().any(|problem| problem.kind == "primary-silent");
+        is_silent && group.confirmed_writes.is_some() && !self.options.allow_old_data
+    }
+
+    /// Names the members that could not replicate after the switchover, and returns their number.
+    fn warn_of_logins(&self, group: &GroupStatus) -> usize {
+        let faulty = Vec::from_iter(group.problems.iter().filter(|problem| problem.kind == "cannot-rejoin"));
+        for problem in &faulty {
+            self.nodes
+                .print_error(&format!("Warning: {} {}", problem.what, problem.text));
+        }
+        faulty.len()
+    }
+
+    /// Prints text for a person. With `--json` it goes to standard error, so that the output stays one document.
+    fn tell(&self, text: &str) {
+        if self.options.json {
+            self.nodes.print_error(text);
         } else {
-            &[]
-        };
-        send_command(operator, nodes, &[&words[..], old, &to].concat()).await?;
-        wait(&group, target, nodes).await
-    })
+            self.nodes.print(&format!("{text}\n"));
+        }
+    }
+
+    fn finish(&self, group: &GroupStatus, outcome: Outcome, may_lose: bool) -> u8 {
+        match outcome {
+            Outcome::Switched { primary, after_ms } => {
+                let after = format_duration(after_ms);
+                self.tell(&format!("{primary} is the primary of {}, after {after}.", group.name));
+                self.report(group, Some((&primary, after_ms)), may_lose)
+            }
+            Outcome::Failed(why) | Outcome::NeedsForce(why) => {
+                self.nodes.print_error(&format!("cfgserver: {why}"));
+                EXIT_FAILED
+            }
+        }
+    }
+
+    /// Prints the document of `--json`. `done` has the new primary and the time taken, unless this is a dry run.
+    fn report(&self, group: &GroupStatus, done: Option<(&str, DurationMs)>, may_lose: bool) -> u8 {
+        if self.options.json {
+            let (primary, after_ms) = done.unzip();
+            let document = json!({
+                "group": group.name, "from": group.condition.primary, "to": primary.or(self.to.as_deref()),
+                "may-lose-writes": may_lose, "duration-ms": after_ms, "dry-run": self.options.check,
+            });
+            say(&format!("{document}\n"));
+        }
+        EXIT_OK
+    }
+}
+
+/// Returns the instances that `HOST[:PORT]` may stand for.
+async fn find_instances<'a>(group: &'a GroupStatus, place: &str) -> Vec<&'a InstanceRow> {
+    let exact = Vec::from_iter(group.instances.iter().filter(|row| is_at(row, place)));
+    let Some(parsed) = HostPort::parse_with_default_port(place, 1)
+        .ok()
+        .filter(|_| exact.is_empty())
+    else {
+        return exact;
+    };
+    let has_port = HostPort::parse_with_default_port(place, 2).is_ok_and(|other| other == parsed);
+    let is_named = |row: &InstanceRow| row.host_name.eq_ignore_ascii_case(&parsed.host);
+    let hosts = match parsed.ip() {
+        Some(ip) => vec![ip],
+        None if group.instances.iter().any(is_named) => Vec::new(),
+        None => {
+            let known = group.instances.iter().filter_map(|row| ip_of(&row.address)).collect();
+            resolve_among(&parsed.host, &known).await.unwrap_or_default()
+        }
+    };
+    let is_meant = |row: &&InstanceRow| {
+        let is_on_host = is_named(row) || ip_of(&row.address).is_some_and(|ip| hosts.contains(&ip));
+        is_on_host && (!has_port || row.address.ends_with(&format!(":{}", parsed.port)))
+    };
+    group.instances.iter().filter(is_meant).collect()
 }
 
 impl FailoverOptions {
     /// Returns the instance named by `--to`, if any.
-    fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, CommandRefused> {
+    async fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, CommandRefused> {
         let Some(to) = &self.to else { return Ok(None) };
-        match group.instances.iter().find(|row| is_at(row, to)) {
+        let replicas = group.instances.iter().filter(|row| !row.is_primary);
+        let known = match Vec::from_iter(replicas.map(|row| row.address.as_str())).as_slice() {
+            [] => "none".to_owned(),
+            all => all.join(", "),
+        };
+        let name = &group.name;
+        match find_instances(group, to).await.as_slice() {
             // The recorded primary may have become a replica, so `--allow-old-data` may name it. The nodes verify that.
-            Some(row) if row.is_primary && !self.allow_old_data => {
-                Err(CommandRefused(format!("{to} is already the primary of {}", group.name)))
+            [row] if row.is_primary && !self.allow_old_data => {
+                Err(CommandRefused(format!("{to} is already the primary of {name}")))
             }
-            Some(row) => Ok(Some(row)),
-            None => {
-                let replicas = group.instances.iter().filter(|row| !row.is_primary);
-                let replicas: Vec<&str> = replicas.map(|row| row.address.as_str()).collect();
-                let known = match replicas.as_slice() {
-                    [] => "none".to_owned(),
-                    _ => replicas.join(", "),
-                };
-                Err(CommandRefused(format!(
-                    "{to} is not a replica of {} (replicas: {known})",
-                    group.name
-                )))
-            }
+            [row] => Ok(Some(row)),
+            [] => Err(CommandRefused(format!(
+                "{to} is not a replica of {name} (replicas: {known})"
+            ))),
+            _ => Err(CommandRefused(format!(
+                "{to} has several instances of {name}: add the port (replicas: {known})"
+            ))),
         }
     }
 
@@ -134,6 +338,9 @@ impl FailoverOptions {
         let Some(primary) = group.instances.iter().find(|row| row.is_primary) else {
             return Some("the node cannot see the group's primary".to_owned());
         };
+        if primary.is_out_of_service {
+            return Some(group.condition.reason.clone());
+        }
         if primary.state == InstanceState::Up {
             let has_none = group.condition.health == GroupHealth::NoPrimary;
             return has_none.then(|| format!("clients have no primary ({})", group.condition.reason));
@@ -162,6 +369,19 @@ async fn coordinate(operator: &Operator, nodes: &ClusterClient, words: &[&str]) 
             _ => bail!(CommandRefused(refusal)),
         }
     }
+}
+
+/// Returns why the nodes would fail to promote any replica.
+fn obstacle(group: &GroupStatus) -> Option<String> {
+    if group.is_observed {
+        return Some("the group is in mode observe".to_owned());
+    }
+    if !group.source.is_current() {
+        return Some("no failover is possible without a leader".to_owned());
+    }
+    let mut problems = group.problems.iter();
+    let problem = problems.find(|problem| problem.kind == "refuses-orders")?;
+    Some(problem.text.clone())
 }
 
 /// Checks that `target`, or any replica if there is no target, is up and eligible for promotion.
@@ -245,9 +465,8 @@ fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     )
 }
 
-/// Waits until the group has a new primary, or the failover is aborted or times out. Returns the
-/// exit code.
-async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &ClusterClient) -> anyhow::Result<u8> {
+/// Waits until the group has a new primary, or the failover is aborted or times out.
+async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &ClusterClient) -> anyhow::Result<Outcome> {
     let clock = Clock::start();
     let since = clock.now();
     let mut is_open = false;
@@ -266,12 +485,10 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
             let may_be_reinstated = target.map_or(may_keep_its_primary(group), |row| row.is_primary);
             let is_reinstated = may_be_reinstated && !is_promoting && !is_aborted;
             if now != group.condition.primary || is_master && is_reinstated {
-                say(&format!(
-                    "{now} is the primary of {}, after {}.\n",
-                    group.name,
-                    format_duration(passed_ms)
-                ));
-                return Ok(EXIT_OK);
+                return Ok(Outcome::Switched {
+                    primary: now,
+                    after_ms: passed_ms,
+                });
             }
             let goes_on = master.get("failover-state").is_some();
             is_open |= goes_on;
@@ -280,17 +497,18 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
                 let why = why
                     .map(|why| format!(": {}", strip_error_code(why)))
                     .unwrap_or_default();
-                nodes.print_error(&format!("cfgserver: {now} remains the primary of {}{why}", group.name));
-                return Ok(EXIT_FAILED);
+                return Ok(Outcome::Failed(format!(
+                    "{now} remains the primary of {}{why}",
+                    group.name
+                )));
             }
         }
         if passed_ms >= FAILOVER_TIMEOUT_MS {
-            nodes.print_error(&format!(
-                "cfgserver: not finished after {}: cfgserver status {}",
+            return Ok(Outcome::Failed(format!(
+                "not finished after {}: cfgserver status {}",
                 format_duration(FAILOVER_TIMEOUT_MS),
                 shell::operand(&group.name)
-            ));
-            return Ok(EXIT_FAILED);
+            )));
         }
     }
 }
@@ -307,6 +525,7 @@ mod tests {
             allow_old_data: false,
             check: true,
             yes: false,
+            json: false,
         };
         let blocker = |state, health| {
             let mut group = GroupStatus::default();

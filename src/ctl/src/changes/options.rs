@@ -67,7 +67,7 @@ Exit codes: 0 the hosts can be rebooted, 2 blocked (do not reboot them yet), 1 r
 /// The hosts of a drain.
 #[derive(Debug, Args)]
 pub struct DrainedHosts {
-    /// IP addresses of the hosts, or host names of their instances
+    /// IP addresses or names of the hosts
     #[arg(value_name = "HOST", required = true)]
     pub(super) hosts: Vec<String>,
     /// Expected duration of the drain, such as 30m or 1h; after that, status reports it as overdue
@@ -102,7 +102,7 @@ pub struct DrainOptions {
 
 #[derive(Debug, Args)]
 pub struct UndrainOptions {
-    /// IP address of the host, or a host name of its instances
+    /// IP address or name of the host
     #[arg(value_name = "HOST")]
     pub(super) host: String,
     /// Wait until the primaries have moved back to the host

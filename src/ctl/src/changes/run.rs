@@ -13,6 +13,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{NOTHING_DONE, confirm, say, say_sanitized};
 use cfgserver_io::clock::Clock;
+use cfgserver_io::complain;
 use cfgserver_maintenance::planned_work::{MembersPhase, MembersRow, PlannedStatus};
 use cfgserver_model::text::format_duration;
 use cfgserver_model::{DurationMs, HostPort, Instant, Timestamp};
@@ -89,10 +90,6 @@ pub fn run(
             (ErrorReplyKind::NoSuchGroup, [_, group]) => CommandRefused(format!("there is no group '{group}'")),
             _ => CommandRefused(refusal),
         })?;
-        // Scripts may rely on the silence of earlier releases.
-        if !options.dry_run && !options.json && !io::stdout().is_terminal() {
-            return Ok(EXIT_OK);
-        }
         let (verbs, group, for_ms) = match wanted {
             ChangesAction::Pause(ms) => (["Paused", "pause"], None, *ms),
             ChangesAction::Cancel(group) => (["Cancelled", "cancel"], Some(group), None),
@@ -102,9 +99,22 @@ pub fn run(
         let of = group.map(|group| format!(" of {group}"));
         let during = for_ms.map(|ms| format!(" for {}", format_duration(ms)));
         let what = format!("maintenance{}", of.or(during).unwrap_or_default());
+        if !options.dry_run && !options.json {
+            acknowledge(&format!("{} {what}.", verbs[0]));
+            return Ok(EXIT_OK);
+        }
         let document = json!({ "action": verbs[1], "group": group, "for-ms": for_ms });
         Ok(options.begin(operator, nodes).report(document, verbs, &what))
     })
+}
+
+/// Says that a change was made. Scripts may rely on the empty output of earlier releases, so they get it on standard error.
+pub(super) fn acknowledge(text: &str) {
+    if io::stdout().is_terminal() {
+        say_sanitized(&format!("{text}\n"));
+    } else {
+        complain!("{text}");
+    }
 }
 
 /// Removes a proxy from the list of proxies. Returns the exit code.

@@ -8,17 +8,18 @@ use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, block_on, reques
 use cfgserver_client::login::{ClusterClient, error_text};
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::{self, Fields};
-use cfgserver_client::terminal::say_document;
+use cfgserver_client::terminal::{say_document, say_sanitized};
 use cfgserver_io::secret::Secret;
+use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{self, DOWN_AFTER, REFUSED_AFTER, SettingValueKind, TABLE};
 use cfgserver_model::text::{count, format_duration, shell};
-use cfgserver_model::{DurationMs, GroupName, HostPort, parse_duration};
+use cfgserver_model::{DurationMs, GroupName, HostPort, SetupFault, parse_duration};
 use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME};
 use clap::Args;
 use serde_json::json;
 
-use super::{Change, ChangeOptions, Confirmation, ListOptions, node, query, refused};
+use super::{Change, ChangeOptions, Confirmation, node, query, refused};
 use crate::changes::{parse_duration_arg, run_command};
 use crate::status::{self, StatusOptions, StatusView};
 
@@ -30,6 +31,8 @@ Examples:
   cfgserver group set orders failover-timeout=inherit
   cfgserver group pause orders --for 2h          # no automatic failover meanwhile
   cfgserver group show orders
+
+add also checks how Redis is configured, and warns. For that it sends CONFIG REWRITE, as the first failover would. Repeat it to check again.
 
 Exit codes: 0 done, 2 something needs attention, 1 refused or failed, 64 invalid command line.";
 
@@ -80,6 +83,16 @@ pub struct RemoveOptions {
     confirmation: Confirmation,
     #[command(flatten)]
     change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct ListOptions {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    /// Print only the names, one per line
+    #[arg(long, conflicts_with = "json")]
+    names: bool,
 }
 
 #[derive(Debug, Args)]
@@ -268,7 +281,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         &options.primary,
     );
     run_command(nodes, async {
-        GroupName::new(name).map_err(|_| refused(INVALID_GROUP_NAME))?;
+        let group = GroupName::new(name).map_err(|_| refused(INVALID_GROUP_NAME))?;
         let settings = Assignments::of(&options.set, &options.login)?;
         if let Some(known) = find(nodes, name).await? {
             if !has_member(nodes, (name, &known), primary).await? {
@@ -286,13 +299,17 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
                     ))
                     .await?;
             }
-            let document = json!({ "group": name, "added": false, "settings": settings.to_json() });
+            let warnings = check_instances(change, &["CFG", "CHECK", name]).await;
+            let document =
+                json!({ "group": name, "added": false, "settings": settings.to_json(), "warnings": warnings });
             let changed = match settings.to_text() {
                 text if text.is_empty() => text,
                 text => format!(", and set {text}"),
             };
             let what = format!("group {name}, which exists{changed}");
-            return Ok(change.report(document, ["Kept", "keep"], &what));
+            change.report(document, ["Kept", "keep"], &what);
+            print_warnings(nodes, &warnings);
+            return Ok(EXIT_OK);
         }
         if primary.ip().is_none() {
             enable_host_names(change).await?;
@@ -306,7 +323,11 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             .await?;
         let problem = match change.is_dry_run() {
             true => None,
-            false => first_contact(nodes, name).await?,
+            false => first_contact(nodes, &group).await?,
+        };
+        let warnings = match problem {
+            None => check_instances(change, &["CFG", "CHECK", name, "REWRITE"]).await,
+            Some(_) => Vec::new(),
         };
         let problem = problem.or_else(|| quorum_problem(quorum, voters));
         let timings = match change.is_dry_run() {
@@ -315,7 +336,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         };
         let document = json!({
             "group": name, "added": true, "primary": primary.to_string(), "quorum": quorum, "settings": settings.to_json(), "problem": problem,
-            "timings": timings.as_ref().map(Assignments::to_json),
+            "timings": timings.as_ref().map(Assignments::to_json), "warnings": warnings,
         });
         change.report(
             document,
@@ -326,9 +347,29 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             // Use stderr: scripts compare stdout with the one line above.
             nodes.print_error(&format!("In force: {}.", timings.to_text()));
         }
+        print_warnings(nodes, &warnings);
         problem.iter().for_each(|problem| change.tell(problem));
         Ok(if problem.is_some() { EXIT_PENDING } else { EXIT_OK })
     })
+}
+
+/// Returns the mistakes in the configuration of a group's instances. The group is added, so a check that fails is not the command's failure.
+async fn check_instances(change: Change<'_>, request: &[&str]) -> Vec<String> {
+    if change.is_dry_run() {
+        return Vec::new();
+    }
+    let why = match change.nodes.query_document(request).await {
+        Ok(Ok(warnings)) => return warnings,
+        Ok(Err(refusal)) => refusal,
+        Err(error) => error.to_string(),
+    };
+    vec![format!("the configuration of the instances was not checked: {why}")]
+}
+
+fn print_warnings(nodes: &ClusterClient, warnings: &[String]) {
+    for warning in warnings {
+        nodes.print_error(&format!("Warning: {warning}"));
+    }
 }
 
 /// Returns the settings that decide when a primary is replaced, from a reply to `SENTINEL MASTER`.
@@ -363,7 +404,8 @@ async fn enable_host_names(change: Change<'_>) -> anyhow::Result<()> {
 }
 
 /// Waits until a node has read the primary. Returns what is wrong otherwise, and how to mend it.
-async fn first_contact(nodes: &ClusterClient, name: &str) -> anyhow::Result<Option<String>> {
+async fn first_contact(nodes: &ClusterClient, group: &GroupName) -> anyhow::Result<Option<String>> {
+    let name = group.as_str();
     let (mut error, operand) = (String::new(), shell::operand(name));
     for _ in 0..FIRST_CONTACT_POLLS {
         if let Some(reply) = find(nodes, name).await? {
@@ -383,6 +425,14 @@ async fn first_contact(nodes: &ClusterClient, name: &str) -> anyhow::Result<Opti
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let kind = ErrorReplyKind::of(&error);
+    if let Some(refusal @ (ConnectionRefusal::ProtectedMode | ConnectionRefusal::MaxClients)) =
+        ConnectionRefusal::of(&error)
+    {
+        return Ok(Some(format!(
+            "The primary {}",
+            SetupFault::Refuses(refusal).describe(group)
+        )));
+    }
     Ok(Some(match error.as_str() {
         _ if kind.requires_auth() || kind == ErrorReplyKind::WrongPassword => {
             format!(
@@ -424,7 +474,14 @@ fn status_of(about: StatusView, json: bool, nodes: &ClusterClient) -> anyhow::Re
 }
 
 pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    status_of(StatusView::Groups, options.json, nodes)
+    if !options.names {
+        return status_of(StatusView::Groups, options.json, nodes);
+    }
+    let groups = block_on(query(nodes, &["CFG", "GROUPS"]))?;
+    for group in replies::list(&groups, "the groups are not a list")? {
+        say_sanitized(&format!("{}\n", Fields::parse(group)?.get("name").unwrap_or_default()));
+    }
+    Ok(EXIT_OK)
 }
 
 pub fn show(options: &ShowOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {

@@ -45,6 +45,9 @@ pub struct AddOptions {
 pub struct RemoveOptions {
     #[command(flatten)]
     member: MemberOptions,
+    /// Accepted as for the other remove commands; this one never asks
+    #[arg(long = "yes", short = 'y')]
+    _yes: bool,
 }
 
 #[derive(Debug, Args)]

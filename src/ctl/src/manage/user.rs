@@ -14,13 +14,13 @@ use cfgserver_client::replies;
 use cfgserver_client::terminal::say_document;
 use cfgserver_io::random;
 use cfgserver_io::secret::Secret;
-use cfgserver_model::access::PasswordHash;
+use cfgserver_model::access::{PasswordHash, UserName};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{ChangeOptions, Confirmation, ListOptions, query_member, refused};
+use super::{Change, ChangeOptions, Confirmation, ListOptions, query_member, refused};
 use crate::changes::{CommandRefused, run_command};
 use crate::fleet_file::PlanDetail;
 use crate::status::ColumnAlign::Left;
@@ -30,9 +30,13 @@ pub const HELP: &str = "\
 Examples:
   cfgserver user add shop --role app                                 # prints a new password once
   cfgserver user add agent --role agent --password-file agent.password
+  cfgserver user password shop                                       # likewise replaces its password
+  cfgserver user protect-local                                       # on a node's host, only root needs no password
   cfgserver user list
 
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
+
+const CLOSES_DEFAULT: &str = "Clients that do not log in will be refused, also on the nodes' own hosts. Continue?";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Role {
@@ -123,6 +127,38 @@ pub struct RemoveOptions {
     change: ChangeOptions,
 }
 
+#[derive(Debug, Args)]
+pub struct PasswordOptions {
+    /// Name of the user
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// File containing the new password. If it does not exist, it is created with a new one [default: print a new one]
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct EnableOptions {
+    /// Name of the user
+    #[arg(value_name = "NAME")]
+    name: String,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct ProtectLocalOptions {
+    /// Trust every account on a node's host again
+    #[arg(long)]
+    off: bool,
+    #[command(flatten)]
+    change: ChangeOptions,
+}
+
 #[derive(Debug, Serialize)]
 struct User {
     name: String,
@@ -181,6 +217,74 @@ fn write_password(path: &Path, password: &str) -> anyhow::Result<()> {
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
+/// The password that a command gives to a user: the one in `file`, or a new one.
+struct UserPassword<'a> {
+    file: Option<&'a Path>,
+    /// `None` if the file had one, and in a dry run.
+    new: Option<String>,
+    /// The ACL rule that adds the password.
+    rule: String,
+}
+
+impl<'a> UserPassword<'a> {
+    /// Saves a new password first: a user whose password is lost would be locked out.
+    fn prepare(file: Option<&'a Path>, change: Change<'_>) -> anyhow::Result<Self> {
+        let given = file
+            .filter(|file| file.exists())
+            .map(|file| Secret::read(file, "password-file"))
+            .transpose()?;
+        let new = (given.is_none() && !change.is_dry_run())
+            .then(random::hex::<24>)
+            .transpose()?;
+        if let Some((file, password)) = file.zip(new.as_ref()) {
+            write_password(file, password)?;
+        }
+        let password = given.as_ref().map(Secret::bytes).or(new.as_ref().map(String::as_bytes));
+        let rule = format!("#{}", PasswordHash::of(password.unwrap_or_default()).as_str());
+        Ok(Self { file, new, rule })
+    }
+
+    fn created_file(&self) -> Option<&Path> {
+        self.file.filter(|_| self.new.is_some())
+    }
+
+    /// Returns a new password that no file has.
+    fn shown(&self) -> Option<&str> {
+        self.new.as_deref().filter(|_| self.file.is_none())
+    }
+
+    /// Sends the request, and removes a new file if its password was certainly not set.
+    async fn send(&self, change: Change<'_>, words: &[&str]) -> anyhow::Result<()> {
+        let sent = change.send(words).await;
+        let is_refused = sent
+            .as_ref()
+            .is_err_and(|error| error.downcast_ref().is_some_and(is_final));
+        if let Some(file) = self.created_file().filter(|_| is_refused) {
+            _ = fs::remove_file(file);
+        }
+        sent
+    }
+
+    /// Says where a new password is.
+    fn tell(&self, change: Change<'_>) {
+        match (self.shown(), self.created_file()) {
+            _ if change.options.json => {}
+            (Some(password), _) => change.tell(&format!("Its password, which is not shown again: {password}")),
+            (_, Some(file)) => change.tell(&format!("Its password is in {}.", file.display())),
+            _ => {}
+        }
+    }
+}
+
+async fn require_user(nodes: &ClusterClient, name: &str) -> anyhow::Result<()> {
+    if !users(nodes).await?.iter().any(|user| user.name == name) {
+        return Err(refused(format!(
+            "there is no user {name}. To list the users: cfgserver user list"
+        )));
+    }
+    Ok(())
+}
+
 pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let (change, name, role) = (
         options.change.begin(operator, nodes),
@@ -191,55 +295,116 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         if users(nodes).await?.iter().any(|user| user.name == name) {
             return Err(refused(format!("user {name} exists")));
         }
-        let file = options.password_file.as_deref();
-        let given = file
-            .filter(|file| file.exists())
-            .map(|file| Secret::read(file, "password-file"))
-            .transpose()?;
-        let new = (given.is_none() && !change.is_dry_run())
-            .then(random::hex::<24>)
-            .transpose()?;
-        // Save the password first: a user whose password is lost would have to be removed.
-        let created = file.zip(new.as_ref());
-        created
-            .map(|(file, password)| write_password(file, password))
-            .transpose()?;
-        let password = given.as_ref().map(Secret::bytes).or(new.as_ref().map(String::as_bytes));
-        let hash = format!("#{}", PasswordHash::of(password.unwrap_or_default()).as_str());
+        let password = UserPassword::prepare(options.password_file.as_deref(), change)?;
         let rules = Vec::from_iter(role.rules());
-        let words = [&["ACL", "SETUSER", name, "on", &hash], &rules[..]].concat();
-        if let Err(error) = change.send(&words).await {
-            if let Some((file, _)) = created.filter(|_| error.downcast_ref().is_some_and(is_final)) {
-                _ = fs::remove_file(file);
-            }
-            return Err(error);
-        }
-        let shown = new.as_ref().filter(|_| file.is_none());
-        let document = json!({ "user": name, "role": role.name(), "rules": rules, "password": shown });
+        let words = [&["ACL", "SETUSER", name, "on", &password.rule], &rules[..]].concat();
+        password.send(change, &words).await?;
+        let document = json!({ "user": name, "role": role.name(), "rules": rules, "password": password.shown() });
         change.report(
             document,
             ["Added", "add"],
             &format!("user {name} with the role {}", role.name()),
         );
-        match (shown, created) {
-            _ if options.change.json => {}
-            (Some(password), _) => change.tell(&format!("Its password, which is not shown again: {password}")),
-            (_, Some((file, _))) => change.tell(&format!("Its password is in {}.", file.display())),
-            _ if change.is_dry_run() => change.tell(&format!("Its rules: {}", rules.join(" "))),
-            _ => {}
+        password.tell(change);
+        if change.is_dry_run() && !options.change.json {
+            change.tell(&format!("Its rules: {}", rules.join(" ")));
         }
         Ok(EXIT_OK)
+    })
+}
+
+/// Checks that another administrator remains, before the default user stops letting everybody in.
+async fn require_administrator(nodes: &ClusterClient) -> anyhow::Result<()> {
+    let is_admin = |user: &User| user.name != UserName::DEFAULT && user.enabled && user.role == Role::Admin.name();
+    if !users(nodes).await?.iter().any(is_admin) {
+        return Err(refused(
+            "no other user is an administrator. Add one first: cfgserver user add NAME --role admin",
+        ));
+    }
+    Ok(())
+}
+
+pub fn password(options: &PasswordOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
+    run_command(nodes, async {
+        require_user(nodes, name).await?;
+        if name == UserName::DEFAULT
+            && !change.confirm(&options.confirmation, "user password default", CLOSES_DEFAULT)?
+        {
+            return Ok(EXIT_FAILED);
+        }
+        let password = UserPassword::prepare(options.password_file.as_deref(), change)?;
+        password
+            .send(change, &["ACL", "SETUSER", name, "resetpass", &password.rule])
+            .await?;
+        let document = json!({ "user": name, "password": password.shown() });
+        change.report(
+            document,
+            ["Replaced", "replace"],
+            &format!("the password of user {name}"),
+        );
+        password.tell(change);
+        Ok(EXIT_OK)
+    })
+}
+
+pub fn disable(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
+    run_command(nodes, async {
+        require_user(nodes, name).await?;
+        let mut question = format!("Refuse new logins of user {name}?");
+        if name == UserName::DEFAULT {
+            require_administrator(nodes).await?;
+            question = CLOSES_DEFAULT.to_owned();
+        } else if name == nodes.login.user {
+            return Err(refused(format!(
+                "you are logged in as {name}: run this as another user"
+            )));
+        }
+        if !change.confirm(&options.confirmation, "user disable", &question)? {
+            return Ok(EXIT_FAILED);
+        }
+        change.send(&["ACL", "SETUSER", name, "off"]).await?;
+        let what = format!("user {name}. Its open connections stay");
+        Ok(change.report(
+            json!({ "user": name, "enabled": false }),
+            ["Disabled", "disable"],
+            &what,
+        ))
+    })
+}
+
+pub fn enable(options: &EnableOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
+    run_command(nodes, async {
+        require_user(nodes, name).await?;
+        change.send(&["ACL", "SETUSER", name, "on"]).await?;
+        let document = json!({ "user": name, "enabled": true });
+        Ok(change.report(document, ["Enabled", "enable"], &format!("user {name}")))
+    })
+}
+
+pub fn protect_local(options: &ProtectLocalOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let change = options.change.begin(operator, nodes);
+    run_command(nodes, async {
+        let value = if options.off { "no" } else { "yes" };
+        change
+            .send(&["SENTINEL", "CONFIG", "SET", "protect-local", value])
+            .await?;
+        let what = if options.off {
+            "off protect-local: every account on a node's host is an administrator"
+        } else {
+            "on protect-local: clients without a password are read-only, except for cfgserver commands of root and the node's user on \
+             a node's host. Agents need a user, and so do keepers under other accounts"
+        };
+        Ok(change.report(json!({ "protect-local": !options.off }), ["Turned", "turn"], what))
     })
 }
 
 pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let (change, name) = (options.change.begin(operator, nodes), options.name.as_str());
     run_command(nodes, async {
-        if !users(nodes).await?.iter().any(|user| user.name == name) {
-            return Err(refused(format!(
-                "there is no user {name}. To list the users: cfgserver user list"
-            )));
-        }
+        require_user(nodes, name).await?;
         if name == nodes.login.user {
             return Err(refused(format!(
                 "you are logged in as {name}: run this as another user, or on a node's own host"

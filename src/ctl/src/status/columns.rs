@@ -136,6 +136,8 @@ pub(super) fn memory(memory: &MemoryUse) -> String {
     match (memory.memory_used, memory.memory_limit) {
         (0, 0) => String::new(),
         (used, 0) => data_size(used),
+        // In the unit of the limit, this would be shown as zero.
+        (used, limit) if used < limit / 100 => format!("{} of {}", data_size(used), data_size(limit)),
         (used, limit) => format_size_progress(used, limit),
     }
 }
@@ -164,6 +166,7 @@ mod tests {
         assert_eq!(shown(0, 0), "");
         assert_eq!(shown(1_320 << 30, 2_560 << 30), "1.2 of 2.5 TiB");
         assert_eq!(shown(120 << 30, 125 << 30), "120 of 125 GiB");
+        assert_eq!(shown(900 << 10, 47 << 30), "900 KiB of 47.0 GiB");
         assert_eq!(shown(900 << 10, 0), "900 KiB");
         assert_eq!(shown(12, 100), "12 of 100 B");
     }

@@ -2,12 +2,17 @@
 
 use std::fmt::Write;
 
-use cfgserver_api::status::{ConfirmedWrites, GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
+use cfgserver_api::status::{
+    ConfirmedWrites, GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, OLD_DATA_HINT,
+};
 use cfgserver_model::text::{format_duration, shell};
 
 use super::columns::{Column, ColumnAlign, head, lag, memory, table, without_leader};
 use super::show::health_label;
 use crate::fleet_file::PlanDetail;
+
+/// A longer reason is shortened in the title, and given whole below it.
+const TITLE_REASON_BYTES: usize = 160;
 
 /// Formats a group's status, including the `explained` lines from `CFG EXPLAIN`.
 pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
@@ -22,27 +27,23 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
         servers.join(", ")
     };
     let details = format!("revision {}, {servers}", status.source.revision);
-    let mut text = head(&headline(status), &details, status.source.time_ms);
+    let verdict = GroupVerdict::of(status);
+    let title = match &verdict {
+        Some(verdict) => format!("{} {}: {}", status.name, verdict.word, verdict.short_reason()),
+        None => format!("{} OK", status.name),
+    };
+    let mut text = head(&title, &details, status.source.time_ms);
     if !status.source.is_current() {
         _ = writeln!(text, "{}", without_leader(&status.source));
     }
     text.push('\n');
-    if status.condition.health != GroupHealth::Ok {
-        for reason in &status.refuses_writes {
-            _ = writeln!(text, "!  refuses writes: {reason}");
-        }
-    }
-    for note in &status.notes {
-        _ = writeln!(text, "   {note}");
-    }
-    for warning in &status.warnings {
-        _ = writeln!(text, "!  {warning}");
-    }
+    text.push_str(&findings(status, verdict.as_ref()));
     text.push_str(&instances(&status.instances));
     text.push_str("\nFailover\n");
     for line in explained {
         _ = writeln!(text, "  {line}");
     }
+    let mut text = with_one_hint(&text, &status.name);
     if let Some(confirmed) = &status.confirmed_writes {
         text.push_str(&confirmed_writes(confirmed));
     } else if status.instances.len() > 1 {
@@ -52,25 +53,86 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
     text
 }
 
-fn headline(status: &GroupStatus) -> String {
-    let (name, condition) = (&status.name, &status.condition);
-    let state = health_label(condition.health).to_uppercase();
-    let since = condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
-    let degraded = status
-        .confirmed_writes
-        .as_ref()
-        .map_or("", |confirmed| &confirmed.degraded);
-    match condition.health {
-        GroupHealth::Ok if !status.refuses_writes.is_empty() => {
-            format!("{name} REFUSES WRITES: {}", status.refuses_writes.join("; "))
-        }
-        GroupHealth::Ok if !status.cannot_fail_over.is_empty() => {
-            format!("{name} CANNOT FAIL OVER: {}", status.cannot_fail_over)
-        }
-        GroupHealth::Ok if !degraded.is_empty() => format!("{name} DEGRADED: {degraded}"),
-        GroupHealth::Ok => format!("{name} {state}"),
-        _ => format!("{name} {state}{}: {}", since.unwrap_or_default(), condition.reason),
+/// What is wrong with a group: a word for the title, and the reason. The exit code follows from it too.
+pub(super) struct GroupVerdict {
+    word: String,
+    why: String,
+}
+
+impl GroupVerdict {
+    /// Returns `None` for a healthy group. Nodes before 0.7.0 send no `problems`.
+    pub(super) fn of(status: &GroupStatus) -> Option<Self> {
+        let condition = &status.condition;
+        let degraded = status
+            .confirmed_writes
+            .as_ref()
+            .map_or("", |confirmed| &confirmed.degraded);
+        let is_refusal_worse = condition.health == GroupHealth::OneCopy && !status.refuses_writes.is_empty();
+        let (word, why) = if status.instances.iter().any(|row| row.is_out_of_service) {
+            ("UNAVAILABLE".to_owned(), condition.reason.clone())
+        } else if condition.health != GroupHealth::Ok && !is_refusal_worse {
+            let since = condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
+            let word = health_label(condition.health).to_uppercase() + &since.unwrap_or_default();
+            (word, condition.reason.clone())
+        } else if !status.refuses_writes.is_empty() {
+            ("REFUSES WRITES".to_owned(), status.refuses_writes.join("; "))
+        } else if !status.cannot_fail_over.is_empty() {
+            ("CANNOT FAIL OVER".to_owned(), status.cannot_fail_over.clone())
+        } else if !degraded.is_empty() {
+            ("DEGRADED".to_owned(), degraded.to_owned())
+        } else if !status.source.is_current() {
+            (
+                "UNKNOWN".to_owned(),
+                "no failover is possible without a leader".to_owned(),
+            )
+        } else {
+            ("DEGRADED".to_owned(), status.problems.first()?.brief.clone())
+        };
+        Some(Self { word, why })
     }
+
+    /// Returns the reason, or its first clause if it is long.
+    fn short_reason(&self) -> &str {
+        match self.why.split_once("; ") {
+            Some((first, _)) if self.why.len() > TITLE_REASON_BYTES => first,
+            _ => &self.why,
+        }
+    }
+}
+
+/// Lists the problems and warnings that the title does not have already.
+fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>) -> String {
+    let mut lines = Vec::new();
+    let in_title = |text: &str| verdict.is_some_and(|verdict| text.ends_with(verdict.short_reason()));
+    for problem in status.problems.iter().filter(|problem| !in_title(&problem.text)) {
+        lines.push(format!("!  {}  {}\n", problem.what, problem.text));
+    }
+    if status.problems.is_empty() {
+        let whole = verdict.filter(|verdict| !in_title(&verdict.why));
+        lines.extend(whole.map(|verdict| format!("!  {}\n", verdict.why)));
+        let refusals = status
+            .refuses_writes
+            .iter()
+            .filter(|_| status.condition.health != GroupHealth::Ok);
+        lines.extend(refusals.map(|reason| format!("!  refuses writes: {reason}\n")));
+    }
+    for warning in &status.warnings {
+        if !status.problems.iter().any(|problem| problem.text.contains(warning)) {
+            lines.push(format!("!  {warning}\n"));
+        }
+    }
+    lines.extend(status.notes.iter().map(|note| format!("   {note}\n")));
+    lines.concat()
+}
+
+/// Gives the advice that several reasons repeat only once.
+fn with_one_hint(text: &str, group: &str) -> String {
+    let short = text.replace(OLD_DATA_HINT, "");
+    if short.len() == text.len() || short.contains("--allow-old-data") {
+        return short;
+    }
+    let arguments = shell::operand_with(group, "--allow-old-data");
+    format!("{short}  To promote a replica with old data anyway: cfgserver failover {arguments}\n")
 }
 
 fn instances(rows: &[InstanceRow]) -> String {
@@ -104,6 +166,7 @@ pub(super) fn role(row: &InstanceRow) -> &'static str {
 
 pub(super) fn state(row: &InstanceRow) -> String {
     let answers = match row.state {
+        InstanceState::Up if row.is_out_of_service => "not serving".to_owned(),
         InstanceState::Up => "up".to_owned(),
         InstanceState::Down => format!("down for {}", format_duration(row.down_ms.unwrap_or_default())),
         InstanceState::Refuses => "rejects the node's credentials, or has too many clients".to_owned(),

@@ -1,8 +1,8 @@
 //! Formats lists of groups: those of a pool with their load, those on a host, or all.
 
-use cfgserver_api::status::{GroupList, GroupRow, InstanceRow, Load, MemoryUse};
-use cfgserver_model::OrderBy;
-use cfgserver_model::text::count;
+use cfgserver_api::status::{GroupHealth, GroupList, GroupRow, InstanceRow, LastSwitch, Load, MemoryUse};
+use cfgserver_model::text::{count, format_duration};
+use cfgserver_model::{OrderBy, Timestamp};
 
 use super::columns::{Column, ColumnAlign, lag, memory, table};
 use super::group::{role, state};
@@ -12,13 +12,19 @@ use crate::fleet_file::PlanDetail;
 /// A row of the group table: the group, its server names in the pool, and its load.
 pub(super) type GroupLine<'a> = (&'a GroupRow, &'a [String], Option<Load>);
 
-pub(super) fn group_table(rows: &[GroupLine<'_>], detail: PlanDetail, left_out: u64) -> String {
+pub(super) fn group_table(rows: &[GroupLine<'_>], detail: PlanDetail, left_out: u64, now: Timestamp) -> String {
     let of_load = |line: &GroupLine<'_>, text: fn(Load) -> String| line.2.map(text).unwrap_or_default();
     let columns: &[Column<'_, GroupLine<'_>>] = &[
         ("GROUP", ColumnAlign::Left, &|(row, ..)| row.name.clone()),
         ("SERVER", ColumnAlign::Left, &|(_, servers, _)| servers.join(" ")),
         ("STATE", ColumnAlign::Left, &|(row, ..)| {
-            health_label(row.condition.health).to_owned()
+            let is_degraded = row.condition.health == GroupHealth::Ok && !row.problems.is_empty();
+            if is_degraded {
+                "degraded"
+            } else {
+                health_label(row.condition.health)
+            }
+            .to_owned()
         }),
         ("PRIMARY", ColumnAlign::Left, &|(row, ..)| row.condition.primary.clone()),
         ("REQ/S", ColumnAlign::Right, &|line| {
@@ -31,9 +37,21 @@ pub(super) fn group_table(rows: &[GroupLine<'_>], detail: PlanDetail, left_out: 
             of_load(line, |load| fullness(load.memory))
         }),
         ("POOL", ColumnAlign::Left, &|(row, ..)| row.pools.join(" ")),
+        ("LAST FAILOVER", ColumnAlign::Left, &|(row, ..)| {
+            row.last_switch
+                .as_ref()
+                .map(|last| last_switch(last, now))
+                .unwrap_or_default()
+        }),
         ("REASON", ColumnAlign::Left, &|(row, ..)| row.condition.reason.clone()),
     ];
     table(columns, rows, detail, ROWS_ALONE, "--full", left_out)
+}
+
+fn last_switch(last: &LastSwitch, now: Timestamp) -> String {
+    let ago = format_duration(now.0.saturating_sub(last.at_ms.0));
+    let kind = if last.automatic { "" } else { " (on request)" };
+    format!("{ago} ago, from {}{kind}", last.from)
 }
 
 fn fullness(used: MemoryUse) -> String {
@@ -70,7 +88,7 @@ pub(super) fn show_list(list: &GroupList, detail: PlanDetail) -> String {
         let mut rows: Vec<GroupLine<'_>> = rows.collect();
         let size = |load: &Option<Load>| load.map(|load| (load.memory.percent(), load.memory.memory_used));
         rows.order_by_key(|(row, _, load)| (row.condition.health, std::cmp::Reverse(size(load))));
-        let text = group_table(&rows, detail, list.left_out) + &pool_load(list);
+        let text = group_table(&rows, detail, list.left_out, list.source.time_ms) + &pool_load(list);
         return if text.is_empty() {
             "There are no groups.\n".to_owned()
         } else {

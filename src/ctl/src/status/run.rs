@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use cfgserver_api::status::{Document, FleetStatus, GroupHealth, GroupList, Health, NamedStatus, SnapshotOrigin};
+use cfgserver_api::status::{Document, FleetStatus, GroupList, Health, NamedStatus, SnapshotOrigin};
 use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING, NodeClient, block_on, parse_document};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::replies::{Fields, list};
@@ -19,6 +19,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::group::GroupVerdict;
 use super::lists::show_list;
 use super::names::{filter_status, on_host, resolve, unknown};
 use super::redis_cluster::show_redis_cluster;
@@ -149,7 +150,7 @@ async fn another_thing(
     frame: &mut Frame,
     word: &str,
 ) -> anyhow::Result<u8> {
-    let (status, is_whole) = ask(nodes, frame, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
+    let status = ask(nodes, frame, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
     let about = match resolve(&status, word) {
         Some(about) => about,
         None => {
@@ -181,7 +182,7 @@ async fn another_thing(
         StatusView::Pool(pool) => Some(["POOL", pool]),
         _ => None,
     };
-    let is_well = status.health == Health::Ok && is_whole;
+    let is_well = status.health == Health::Ok;
     let status = filter_status(status, &about);
     let detail = PlanDetail::from_full_flag(options.full);
     match listed {
@@ -205,11 +206,11 @@ async fn fleet(
     frame: &mut Frame,
     about: &StatusView,
 ) -> anyhow::Result<u8> {
-    let (status, is_whole) = ask(nodes, frame, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
+    let status = ask(nodes, frame, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
     frame.set(options.json, &status, || {
         nodes.with_node_options(&show(&status, about, PlanDetail::from_full_flag(options.full)))
     })?;
-    let is_well = status.health == Health::Ok && is_whole;
+    let is_well = status.health == Health::Ok;
     Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
 }
 
@@ -220,9 +221,9 @@ async fn one_group(
     name: &str,
 ) -> anyhow::Result<u8> {
     let words = ["CFG", "STATUS", name];
-    let (status, is_whole) = match ask(nodes, frame, &words, NamedStatus::source).await? {
-        (NamedStatus::Group(status), is_whole) => (status, is_whole),
-        (NamedStatus::RedisCluster(status), _) => {
+    let status = match ask(nodes, frame, &words, NamedStatus::source).await? {
+        NamedStatus::Group(status) => status,
+        NamedStatus::RedisCluster(status) => {
             let detail = PlanDetail::from_full_flag(options.full);
             frame.set(options.json, &status, || {
                 nodes.with_node_options(&show_redis_cluster(&status, detail))
@@ -234,14 +235,7 @@ async fn one_group(
     frame.set(options.json, &status, || {
         nodes.with_node_options(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
     })?;
-    let takes_writes = status.condition.health == GroupHealth::Ok && status.refuses_writes.is_empty();
-    let is_protected = status
-        .confirmed_writes
-        .as_ref()
-        .is_none_or(|confirmed| confirmed.degraded.is_empty());
-    let is_well =
-        takes_writes && is_protected && status.cannot_fail_over.is_empty() && status.source.is_current() && is_whole;
-    Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
+    Ok(GroupVerdict::of(&status).map_or(EXIT_OK, |_| EXIT_PENDING))
 }
 
 /// A status document, and whether it includes the data that only the leader has.
@@ -254,7 +248,7 @@ async fn ask<T: Document + DeserializeOwned>(
     frame: &mut Frame,
     words: &[&str],
     source: fn(&T) -> &SnapshotOrigin,
-) -> anyhow::Result<StatusReply<T>> {
+) -> anyhow::Result<T> {
     let mut best: Option<StatusReply<T>> = None;
     let (mut faults, mut is_unknown) = (Vec::new(), false);
     let asked = nodes
@@ -287,17 +281,18 @@ async fn ask<T: Document + DeserializeOwned>(
             }
         }
     }
-    let Some(best) = best else {
+    let Some((mut status, is_whole)) = best else {
         ensure!(!is_unknown, NoSuchGroup);
         bail!("{}", faults.join("; "));
     };
     frame.warnings.extend(faults);
-    if !best.1 {
+    if !is_whole {
+        status.add_silent_leader();
         let warning =
             "the leader is not responding: data that only the leader has, such as failing proxies, is missing";
         frame.warnings.push(warning.to_owned());
     }
-    Ok(best)
+    Ok(status)
 }
 
 async fn call<T: Document + DeserializeOwned>(

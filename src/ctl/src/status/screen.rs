@@ -23,17 +23,20 @@ const RESET: &str = "\x1b[0m";
 pub(super) const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// The verdicts in a title.
-const VERDICTS: [(&str, &str); 7] = [
+const VERDICTS: [(&str, &str); 8] = [
     ("OK", GREEN),
     ("DEGRADED", YELLOW),
     ("NO REPLICA", YELLOW),
     ("UNKNOWN", RED),
     ("NO PRIMARY", RED),
+    ("UNAVAILABLE", RED),
     ("REFUSES WRITES", RED),
     ("CANNOT FAIL OVER", RED),
 ];
 /// The words with which the cells of a state column begin, and the mark of a problem.
-const STATES: [(&str, &str); 16] = [
+const STATES: [(&str, &str); 18] = [
+    ("degraded", YELLOW),
+    ("not serving", RED),
     ("ok", GREEN),
     ("up", GREEN),
     ("leader", GREEN),

@@ -118,6 +118,8 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
         "This node has not joined a cluster yet. Its log says which nodes it waits for.\n".to_owned()
     } else if status.groups.total() == 0 && status.redis_clusters.is_empty() {
         "There are no groups. Add one with: cfgserver group add NAME HOST:PORT\n".to_owned()
+    } else if status.pools.is_empty() && !status.all_groups.is_empty() {
+        String::new()
     } else if status.pools.is_empty() {
         all_groups(&status.groups)
     } else {
@@ -126,6 +128,7 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
     let clusters = redis_clusters(&status.redis_clusters, detail, ROWS_AMONG_OTHERS);
     let sections = [
         findings,
+        each_group(status, detail),
         groups,
         highest_lag(status),
         // Omit joined pools unless the leader has replied (`proxies` is set): only the leader knows their relays.
@@ -164,6 +167,14 @@ pub(super) fn write_finding(text: &mut String, mark: char, finding: &Finding, de
         more if detail == PlanDetail::Full => _ = writeln!(text, "\n{indent}and {more} more"),
         more => _ = writeln!(text, " and {more} more (--full)"),
     }
+}
+
+/// Lists the groups of a small fleet. Their reasons are among the problems above.
+fn each_group(status: &FleetStatus, detail: PlanDetail) -> String {
+    let mut rows = status.all_groups.clone();
+    rows.iter_mut().for_each(|row| row.condition.reason.clear());
+    let lines: Vec<GroupLine<'_>> = rows.iter().map(|row| (row, &[][..], None)).collect();
+    group_table(&lines, detail, 0, status.source.time_ms)
 }
 
 fn all_groups(groups: &GroupCounts) -> String {
@@ -352,7 +363,7 @@ fn groups(status: &FleetStatus, detail: PlanDetail) -> String {
         return "Every group has a primary, and a replica that could take over.\n".to_owned();
     }
     let rows: Vec<GroupLine<'_>> = status.attention.iter().map(|row| (row, &[][..], None)).collect();
-    group_table(&rows, detail, status.left_out.attention)
+    group_table(&rows, detail, status.left_out.attention, status.source.time_ms)
 }
 
 fn replicas(status: &FleetStatus, detail: PlanDetail) -> String {

@@ -4,6 +4,7 @@
 //! counter (since Redis 6.2). A counter that has stopped rising still counts for a minute while
 //! INFO shows the cause, because rejected clients retry later.
 
+use cfgserver_model::replies::error_count;
 use cfgserver_model::resp::info_fields;
 use cfgserver_model::{DurationMs, Instant, WriteRefusal};
 
@@ -118,10 +119,7 @@ impl RefusalInfo {
 
     fn take(&mut self, name: &str, value: &str) {
         let number = || value.parse::<u64>().unwrap_or_default();
-        let count = || {
-            let count = value.strip_prefix("count=").and_then(|rest| rest.split(',').next());
-            count.and_then(|count| count.parse::<u64>().ok()).unwrap_or_default()
-        };
+        let count = || error_count(value);
         match name {
             "errorstat_OOM" => self.counts.memory = count(),
             "errorstat_MISCONF" => self.counts.saving = count(),

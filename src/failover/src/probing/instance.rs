@@ -9,7 +9,8 @@
 use std::sync::Arc;
 
 use cfgserver_model::replies::{
-    is_access_error, is_maxclients_error, is_not_ready_error, parse_info, sentinel_subscribers, with_rename_hint,
+    ConnectionRefusal, is_access_error, is_maxclients_error, is_not_ready_error, parse_info, sentinel_subscribers,
+    with_rename_hint,
 };
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
@@ -235,6 +236,8 @@ impl InstanceProbe {
     /// process.
     fn connected(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
         self.detector.on_local_recovery(turn.now);
+        // After a host has lost power, the first connection still looks open when the second reaches a new process.
+        self.sighting.doubt_process();
         self.connections[slot as usize] = ProbeConnection::Open(OpenProbeConnection::new(turn.now));
         for request in [ProbeRequest::Info, ProbeRequest::Ping, ProbeRequest::Name] {
             self.send(slot, request, turn);
@@ -564,6 +567,10 @@ impl InstanceProbe {
             Reply::Error(text) if is_maxclients_error(text) => {
                 self.detector.on_ping_reply(PingReply::Locked, turn.now);
                 self.sighting.error(text);
+            }
+            // Protected mode does the same. Its error has a thousand characters of advice after the first sentence.
+            Reply::Error(text) if ConnectionRefusal::of(text) == Some(ConnectionRefusal::ProtectedMode) => {
+                self.sighting.error(text.split(" because ").next().unwrap_or(text));
             }
             Reply::Error(text) => self.miss_info(&with_rename_hint(text), turn),
             _ => self.miss_info("info is no text", turn),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, DataDir, Event, EventKind, Group, InfoLayouts, InstanceInfo, InstanceRef, Instant, LinkState, Role,
-    Sighting, Verdict,
+    Address, DataDir, Event, EventKind, Group, InfoLayouts, InstanceInfo, InstanceRef, Instant, LinkState,
+    ReplicationTrend, Role, Sighting, Verdict,
 };
 
 use crate::detection::{DownCause, FailureDetector, InfoChanges, WriteRefusalDetector};
@@ -21,7 +21,7 @@ pub enum SightingChange {
 /// Accumulates probe results into a sighting, and tracks what has not been published yet.
 #[derive(Debug)]
 pub(super) struct SightingBuilder {
-    /// When the last reply before a lost connection came, until INFO is read again. Later replies may be those of another process.
+    /// When the last reply before a lost or new connection came, until INFO is read again. Later replies may be those of another process.
     ok_before_break: Option<Instant>,
     sighting: Sighting,
     /// Whether there are unpublished changes.
@@ -181,6 +181,11 @@ impl SightingBuilder {
         }
         let before = self.sighting.last_info.as_deref().zip(self.sighting.last_info_at);
         self.sighting.continuity.on_info(before, &info, now);
+        let mut trend = ReplicationTrend::clone(&self.sighting.trend);
+        trend.on_info(before.map(|(before, _)| before), &info, now);
+        if trend != *self.sighting.trend {
+            self.sighting.trend = Arc::new(trend);
+        }
         self.sighting.raw_info = Some(layouts.store(text));
         self.sighting.last_info = Some(info);
         self.sighting.last_info_at = Some(now);
@@ -196,11 +201,16 @@ impl SightingBuilder {
         !self.sighting.write_refusals.is_empty()
     }
 
+    /// Records that further replies may be those of another process, until INFO has identified it.
+    pub(super) fn doubt_process(&mut self) {
+        self.ok_before_break.get_or_insert(self.sighting.ok_reply_at);
+    }
+
     pub(super) fn set_link(&mut self, link: LinkState, pending: u32, ping_sent_at: Option<Instant>) {
-        let sighting = &mut self.sighting;
         if link != LinkState::Connected {
-            self.ok_before_break.get_or_insert(sighting.ok_reply_at);
+            self.doubt_process();
         }
+        let sighting = &mut self.sighting;
         self.changed |= put(&mut sighting.link, link)
             | put(&mut sighting.pending, pending)
             | put(&mut sighting.ping_sent_at, ping_sent_at);

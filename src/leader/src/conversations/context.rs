@@ -13,8 +13,8 @@ use cfgserver_model::locks::Guard;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, ClockReading, CollectMap, DurationMs, Group, GroupId, HostName, Instant, NodeId, RedisClusterName,
-    RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
+    Address, ClockReading, CollectMap, DurationMs, Group, GroupId, HostName, InstanceSetups, Instant, NodeId,
+    RedisClusterName, RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
@@ -36,6 +36,10 @@ pub trait LeaderContext: Send + Sync {
     fn term(&self) -> Option<Term>;
     /// Whether this node holds the leader lease, so that no other node can be the leader right now.
     fn holds_lease(&self) -> bool;
+    /// Whether this node cannot reach another.
+    fn is_node_down(&self, _node: NodeId) -> bool {
+        false
+    }
     fn state(&self) -> Arc<State>;
     fn sightings(&self) -> &dyn Sightings;
     /// Returns this node's sightings of all instances of a group.
@@ -87,6 +91,8 @@ pub struct LeaderObservations<'a> {
     /// Snapshots of the Redis Clusters that were just queried. For all others, the last cached
     /// snapshot is used.
     pub fresh: BTreeMap<RedisClusterName, Arc<RedisClusterSnapshot>>,
+    /// The addresses of the nodes that are registered by host name, if they were just resolved.
+    pub named_nodes: BTreeMap<NodeId, Vec<IpAddr>>,
 }
 
 impl<'a> LeaderObservations<'a> {
@@ -98,6 +104,7 @@ impl<'a> LeaderObservations<'a> {
             state,
             now,
             fresh: BTreeMap::new(),
+            named_nodes: BTreeMap::new(),
         }
     }
 
@@ -136,6 +143,18 @@ impl FleetObservations for LeaderObservations<'_> {
 
     fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
         self.context.sightings().lacking_logins(group)
+    }
+
+    fn setups(&self, group: &Group) -> InstanceSetups {
+        self.context.sightings().setups(group)
+    }
+
+    fn is_node_down(&self, node: NodeId) -> bool {
+        self.context.is_node_down(node)
+    }
+
+    fn resolved(&self, node: NodeId) -> &[IpAddr] {
+        self.named_nodes.get(&node).map_or(&[], Vec::as_slice)
     }
 
     fn proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, bool> {

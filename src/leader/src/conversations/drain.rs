@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cfgserver_maintenance::planned_work::{DrainBlocker, DrainBlockerKind, InstanceSettings, check_drain};
+use cfgserver_maintenance::planned_work::{DrainBlockerKind, InstanceSettings, check_drain};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, CollectMap, Group, GroupId, HostName, InstanceConnectInfo, Node, OrderBy, RequestedBy};
+use cfgserver_model::{Address, CollectMap, Group, GroupId, HostName, InstanceConnectInfo, NodeId, RequestedBy};
 use cfgserver_protocol::{DrainRequest, WriteError, WriteReply};
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use tracing::info;
@@ -32,22 +32,15 @@ pub(super) async fn drain(
     loop {
         let (term, state) = checked.next_check()?;
         let settings = settings_around(context, &state, request).await;
-        let named = named_nodes(context, &state).await;
+        let named_nodes = named_nodes(context, &state).await;
         let fresh = fresh_snapshots(context, &state, state.redis_clusters_on_any(&request.hosts).collect()).await;
         let seen = LeaderObservations {
             fresh,
+            named_nodes,
             ..LeaderObservations::new(context, term, &state)
         };
         let times = state.times(context.times());
-        let (mut plan, new) = check_drain(&state, request, &seen, &settings, times, seen.now);
-        if !plan
-            .refused
-            .iter()
-            .any(|known| known.kind == DrainBlockerKind::Majority)
-        {
-            plan.refused.extend(lost_majority(&state, request, &named));
-            plan.refused.order_by_key(|obstacle| obstacle.kind);
-        }
+        let (plan, new) = check_drain(&state, request, &seen, &settings, times, seen.now);
         let lacks_copy = || {
             plan.refused
                 .iter()
@@ -80,44 +73,20 @@ pub(super) async fn drain(
     }
 }
 
-/// Current IP addresses of the nodes that are registered by host name.
-type NamedNodes = BTreeMap<String, Vec<IpAddr>>;
-
-async fn named_nodes(context: &dyn LeaderContext, state: &State) -> NamedNodes {
-    let hosts = state.nodes().values().map(Node::host);
-    let names = hosts.filter(|host| host.parse::<IpAddr>().is_err());
-    let names: Vec<(String, HostName)> = names
-        .filter_map(|host| Some((host.to_owned(), HostName::new(host).ok()?)))
+/// Resolves the nodes that are registered by host name.
+async fn named_nodes(context: &dyn LeaderContext, state: &State) -> BTreeMap<NodeId, Vec<IpAddr>> {
+    let named = state
+        .nodes()
+        .iter()
+        .filter(|(_, node)| node.host().parse::<IpAddr>().is_err());
+    let names: Vec<(NodeId, HostName)> = named
+        .filter_map(|(id, node)| Some((*id, HostName::new(node.host()).ok()?)))
         .collect();
-    let resolved = names.into_iter().map(|(name, host)| async move {
+    let resolved = names.into_iter().map(|(id, host)| async move {
         // A node whose name does not resolve counts as being on none of the drained hosts.
-        (name, context.resolve(&host, QUERY_TIMEOUT).await.unwrap_or_default())
+        (id, context.resolve(&host, QUERY_TIMEOUT).await.unwrap_or_default())
     });
     all(resolved).await
-}
-
-/// Returns a blocker that lists the nodes on the requested hosts, if Raft would lose its majority
-/// without all drained hosts. Includes nodes that are registered by host name.
-fn lost_majority(state: &State, request: &DrainRequest, named: &NamedNodes) -> Option<DrainBlocker> {
-    let places = |node: &Node| match node.host().parse::<IpAddr>() {
-        Ok(ip) => vec![ip],
-        Err(_) => named.get(node.host()).cloned().unwrap_or_default(),
-    };
-    let is_wanted = |ip: &IpAddr| request.hosts.contains(&ip.to_canonical());
-    let is_away = |node: &Node| {
-        let places = places(node);
-        places
-            .iter()
-            .any(|ip| is_wanted(ip) || state.is_drained(ip.to_canonical()))
-    };
-    if state.keeps_majority_without(is_away) {
-        return None;
-    }
-    let nodes = state.nodes().values().filter(|node| places(node).iter().any(is_wanted));
-    let why = "a cfgserver node runs there, and the nodes on hosts that are not drained do not form a majority";
-    let rows: Vec<(String, String)> = nodes.map(|node| (node.host().to_owned(), why.to_owned())).collect();
-    let kind = DrainBlockerKind::Majority;
-    (!rows.is_empty()).then_some(DrainBlocker { kind, rows })
 }
 
 /// Reads the settings of all instances of the groups and Redis Clusters that have an instance on
@@ -168,34 +137,4 @@ pub(super) async fn read_settings(
     });
     let settings: Vec<Option<_>> = all(asked).await;
     settings.into_iter().flatten().collect_map()
-}
-
-#[cfg(test)]
-mod tests {
-    use cfgserver_model::Timestamp;
-    use cfgserver_state::{Entry, apply};
-
-    use super::*;
-
-    #[test]
-    fn nodes_that_are_known_by_a_host_name_count_for_the_majority() {
-        let node = |host: &str| Node {
-            address: format!("{host}:26379"),
-            ..Node::default()
-        };
-        let nodes = BTreeMap::from([(1, node("a")), (2, node("b")), (3, node("c"))]);
-        let mut state = State::default();
-        apply(&mut state, &Entry::new(Command::Nodes { nodes }, Timestamp(1)));
-        let ip = |host: u8| IpAddr::from([10, 1, 0, host]);
-        let named = BTreeMap::from([("a".to_owned(), vec![ip(1)]), ("b".to_owned(), vec![ip(2)])]);
-        let lost = |hosts: &[IpAddr]| {
-            let request = DrainRequest {
-                hosts: hosts.iter().copied().collect(),
-                ..DrainRequest::default()
-            };
-            lost_majority(&state, &request, &named)
-        };
-        assert_eq!(lost(&[ip(1)]), None);
-        assert_eq!(lost(&[ip(1), ip(2)]).map(|lost| lost.rows.len()), Some(2));
-    }
 }

@@ -88,8 +88,8 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Ok(ObservedSentinels::None) })
     }
 
-    /// Checks which commands an instance refuses and, if `_with_logins`, which users it has. `None`
-    /// if that cannot be determined now.
+    /// Checks which commands an instance refuses and, if `_with_logins`, which users it has, and reads its
+    /// setup. `None` if that cannot be determined now.
     fn reception(
         &self,
         _to: InstanceConnectInfo,

@@ -50,5 +50,9 @@ pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> Flee
             Err(error) => survey.add_failure(&place, &error.to_string()),
         }
     }
-    survey.finish()
+    let mut config = survey.finish();
+    if pattern == "*" {
+        config.same_settings.clear();
+    }
+    config
 }

@@ -8,7 +8,9 @@ use std::net::IpAddr;
 use cfgserver_failover::planner::{PromotionRisk, promotion_risk};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::format_duration;
-use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, Sighting, Timestamp, Verdict};
+use cfgserver_model::{
+    Address, ClockReading, DurationMs, Group, GroupId, Instant, SetupFault, Sighting, Timestamp, Verdict,
+};
 use cfgserver_protocol::DrainRequest;
 use cfgserver_redis_cluster::ClusterInput;
 use cfgserver_state::proxies::AGENT_TIMEOUT_MS;
@@ -17,7 +19,7 @@ use cfgserver_state::{NewDrain, State};
 use super::instances::GroupView;
 use super::settings::{InstanceSettings, info_field};
 use super::shards::ShardCheck;
-use super::{DrainBlocker, DrainBlockerKind, DrainPlan, FleetObservations, MOVES_AT_ONCE, group_wait_reason};
+use super::{DrainBlocker, DrainBlockerKind, DrainPlan, FleetObservations, MOVES_AT_ONCE, group_wait_reason, majority};
 
 /// Assumed duration of a reboot. A backlog that covers less runs out before the host is back.
 const REBOOT_MS: DurationMs = 5 * 60_000;
@@ -61,11 +63,12 @@ pub fn check_drain(
         copies: BTreeMap::new(),
         found: BTreeMap::new(),
     };
-    check.cluster();
+    check.cluster(seen);
     let groups: BTreeSet<GroupId> = request.hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
     for group in groups.iter().filter_map(|id| state.group(*id)) {
         check.group(group, &seen.sightings(group.id), seen.foreign_sentinel(group.id));
         check.routing(group, seen);
+        check.rejoining(group, seen);
     }
     check.redis_clusters(seen);
     check.plan.proxies = seen.proxies(&groups).len() as u64;
@@ -133,31 +136,15 @@ impl DrainCheck<'_> {
     }
 
     /// Runs the checks that concern the whole cluster instead of one group.
-    fn cluster(&mut self) {
-        let runs_node = |host: &IpAddr| {
-            let mut nodes = self.state.nodes().values();
-            nodes.any(|node| node.host().parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == *host))
-        };
-        let nodes: Vec<IpAddr> = self.request.hosts.iter().copied().filter(runs_node).collect();
-        if !self.state.keeps_majority(|host| self.is_away(host)) {
-            let drained = self.state.drains().filter(|(_, drain)| drain.is_active());
-            let drained: Vec<String> = drained.map(|(host, _)| host.to_string()).collect();
-            for host in &nodes {
-                let why = match drained.as_slice() {
-                    [] => "a cfgserver node runs there, and the other nodes do not form a majority".to_owned(),
-                    hosts => format!(
-                        "a cfgserver node runs there, and {} is already drained",
-                        hosts.join(", ")
-                    ),
-                };
+    fn cluster(&mut self, seen: &dyn FleetObservations) {
+        for host in &self.request.hosts {
+            if let Some(why) = majority::blocker(self.state, seen, *host, |other| self.is_away(other)) {
                 self.note(DrainBlockerKind::Majority, host, why);
             }
-        }
-        for host in &self.request.hosts {
             let mut spares = self.state.redis_clusters().flat_map(|cluster| cluster.spares());
             let has_shards =
                 self.state.redis_clusters_on(*host).next().is_some() || spares.any(|spare| spare.ip == *host);
-            if self.state.groups_on(*host).is_empty() && !nodes.contains(host) && !has_shards {
+            if self.state.groups_on(*host).is_empty() && !majority::runs_node(self.state, seen, *host) && !has_shards {
                 self.note(
                     DrainBlockerKind::UnknownHost,
                     host,
@@ -252,6 +239,20 @@ impl DrainCheck<'_> {
             self.restart(group, address, seen);
         }
         self.copies.insert(group.id, copies);
+    }
+
+    /// Warns of the instances on the hosts that could not replicate afterwards.
+    fn rejoining(&mut self, group: &Group, seen: &dyn FleetObservations) {
+        let setups = seen.setups(group);
+        for address in group.members.keys() {
+            let is_here = group.is_on_host(*address, |ip| self.request.hosts.contains(&ip));
+            if is_here && let Some(fault) = SetupFault::of_login(group, *address, &setups) {
+                let (name, fault) = (&group.name, fault.describe(&group.name));
+                self.plan
+                    .warnings
+                    .push(format!("{address} would not rejoin {name}. It {fault}"));
+            }
+        }
     }
 
     /// Checks that every proxy would follow the group's primary, and that read pools keep a replica.

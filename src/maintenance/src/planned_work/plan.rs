@@ -15,6 +15,9 @@ pub struct DrainPlan {
     pub hosts: Vec<String>,
     /// Blockers that the operator has not overridden.
     pub refused: Vec<DrainBlocker>,
+    /// What does not block the drain, but should be mended first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// In a dry run: why the operation cannot start yet, if maintenance is disabled or paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_hold: Option<String>,
@@ -182,7 +185,7 @@ impl DrainPlan {
                 return None;
             }
             DrainBlockerKind::Majority => {
-                "Without a majority, no group can fail over. Wait until the other host is back, or add a node elsewhere first: \
+                "Without a majority, no group can fail over. Wait until the other node is back, or add a node elsewhere first: \
                  cfgserver node add HOST"
             }
             DrainBlockerKind::NoReplica | DrainBlockerKind::LeftAlone if self.moves == 0 => return None,
@@ -265,6 +268,15 @@ impl DrainPlan {
                 "  the backlogs cover about {}; a longer downtime means a full resync of {instances}{size}",
                 format_duration(ms)
             ));
+        }
+        lines.extend(
+            self.warnings
+                .iter()
+                .take(ROWS_SHOWN)
+                .map(|warning| format!("! {warning}")),
+        );
+        if self.warnings.len() > ROWS_SHOWN {
+            lines.push(format!("! and {} more (--json)", self.warnings.len() - ROWS_SHOWN));
         }
         lines.extend(on_hold_line(self.on_hold.as_deref()));
         lines

@@ -20,8 +20,8 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, ClockReading, Drain, DrainStage, DurationMs, Group, GroupId, Instant, Member, RedisClusterName,
-    RedisClusterSnapshot, Revision, Sighting,
+    Address, ClockReading, Drain, DrainStage, DurationMs, Group, GroupId, InstanceSetups, Instant, Member, NodeId,
+    RedisClusterName, RedisClusterSnapshot, Revision, Sighting,
 };
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::{Command, PlannedWorkChange, State};
@@ -32,7 +32,7 @@ pub(super) use last::LastValues;
 use super::instances::{drain_blocker, incomplete_data_reason, is_needed_as_bridge, out_of_sync};
 use super::placement::PlacementGoal;
 use super::split::SplitTracker;
-use super::{BalanceRow, CleanupBatch, DrainRow, PlannedStatus, Visit, drain_rows, wait_reason};
+use super::{BalanceRow, CleanupBatch, DrainRow, PlannedStatus, Visit, drain_rows, majority, wait_reason};
 
 /// Maximum number of concurrent switchovers. Proxies that restart for a change do so once for all
 /// of them.
@@ -83,6 +83,18 @@ pub trait FleetObservations {
     /// Returns, for each replica of a group, the primary's users that could not authenticate there.
     fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
         BTreeMap::new()
+    }
+    /// Returns the setup of each member of a group that has been checked.
+    fn setups(&self, _group: &Group) -> InstanceSetups {
+        InstanceSetups::new()
+    }
+    /// Whether the leader cannot reach a node.
+    fn is_node_down(&self, _node: NodeId) -> bool {
+        false
+    }
+    /// Returns the IP addresses of a node that is registered by host name, if they were resolved.
+    fn resolved(&self, _node: NodeId) -> &[IpAddr] {
+        &[]
     }
     /// Returns the proxies that use these groups, and whether each has picked up their last
     /// switches.
@@ -392,6 +404,13 @@ impl PlannedWorkReconciler {
                     self.refresh(fleet, group.id);
                 }
             }
+        }
+        // A node may have gone down since the drain was checked.
+        if drain.stage == DrainStage::Moving
+            && let Some(why) = majority::blocker(state, fleet.seen, host, |other| state.is_drained(other))
+        {
+            is_ready = false;
+            reasons.add(host, why);
         }
         let on = drain.version;
         if drain.stage == DrainStage::Moving && is_ready {

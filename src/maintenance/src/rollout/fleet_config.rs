@@ -24,11 +24,14 @@ pub struct FleetConfig {
     pub same: u64,
     /// The settings that differ, by name.
     pub settings: Vec<SettingRow>,
+    /// The settings that do not differ, if a pattern has selected them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub same_settings: Vec<SettingRow>,
     /// Instances that did not answer, each with its group and the reason.
     pub silent: Vec<String>,
 }
 
-/// A setting on which instances differ.
+/// A setting, with its values on the instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingRow {
     pub name: String,
@@ -87,7 +90,7 @@ impl ConfigSurvey {
             .push(format!("{} ({}): {reason}", place.address, place.group));
     }
 
-    /// Returns the report of the settings that differ.
+    /// Returns the report.
     pub fn finish(mut self) -> FleetConfig {
         let (same, several): (Vec<_>, Vec<_>) = self.settings.into_iter().partition(|(_, values)| values.len() == 1);
         let row = |(name, values): (String, BTreeMap<String, ValueRow>)| {
@@ -107,6 +110,7 @@ impl ConfigSurvey {
         FleetConfig {
             instances: self.instances,
             same: same.len() as u64,
+            same_settings: same.into_iter().map(row).collect(),
             settings: several.into_iter().map(row).collect(),
             silent: self.silent,
         }

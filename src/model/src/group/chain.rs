@@ -24,9 +24,18 @@ impl Group {
 
     /// Returns the member that a replica replicates from, if that member is itself a replica.
     pub fn upstream_replica(&self, info: &InstanceInfo) -> Option<Address> {
-        let named = || self.member_named(&HostName::new(&info.primary_host).ok()?, info.primary_port);
-        let followed = info.primary.or_else(named).filter(|_| info.role == Role::Replica)?;
+        let followed = self.upstream(info)?;
         (followed != self.primary && self.members.contains_key(&followed)).then_some(followed)
+    }
+
+    /// Whether a replica is configured to replicate from the primary, regardless of link state.
+    pub fn replicates_from_primary(&self, info: &InstanceInfo) -> bool {
+        self.upstream(info) == Some(self.primary)
+    }
+
+    fn upstream(&self, info: &InstanceInfo) -> Option<Address> {
+        let named = || self.member_named(&HostName::new(&info.primary_host).ok()?, info.primary_port);
+        info.primary.or_else(named).filter(|_| info.role == Role::Replica)
     }
 
     /// Returns the bridge that a replica replicates from, if any.

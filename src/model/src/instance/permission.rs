@@ -1,16 +1,15 @@
 //! The Redis commands that cfgserver needs on the instances. An instance may deny one to
 //! cfgserver's user through its ACL, or to all users because the command is disabled or renamed.
 
-use crate::InstanceUsers;
+use crate::InstanceSetup;
 
 /// The result of checking access to an instance: the commands that it denies to cfgserver, and its
-/// ACL users.
+/// setup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InstanceAccess {
     /// The commands that the instance denies to the nodes.
     pub refused: Vec<RequiredCommand>,
-    /// The instance's ACL users; `None` if they were not queried or may not be read.
-    pub users: Option<InstanceUsers>,
+    pub setup: InstanceSetup,
     /// Whether the users were queried, and the instance denied that.
     pub denies_user_list: bool,
 }

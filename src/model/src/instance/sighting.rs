@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::replies::ConnectionRefusal;
 use crate::{
     AckingReplicas, Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant,
-    Lineage, LoadedKeys, Member, RunId, Saving, ServerRelease, StreamHistory, Timestamp, WriteMinimum, WriteRefusal,
+    Lineage, LoadedKeys, Member, ReplicationCounts, ReplicationTrend, RunId, Saving, ServerRelease, StreamHistory,
+    Timestamp, WriteMinimum, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -151,6 +153,7 @@ pub struct InstanceInfo {
     /// Listed replicas that have acknowledged nothing for seconds. They may be gone: a primary
     /// keeps listing them for a minute.
     pub unresponsive_replicas: Vec<Address>,
+    pub replication: ReplicationCounts,
 }
 
 /// How many requests an instance has served.
@@ -292,6 +295,7 @@ pub struct Sighting {
     pub dir: DataDir,
     /// Until when the instance had the latest writes, and since when it is available.
     pub continuity: Continuity,
+    pub trend: Arc<ReplicationTrend>,
     /// The probe's connection.
     pub link: LinkState,
     /// Requests without a reply on the probe's connection.
@@ -366,6 +370,13 @@ impl Sighting {
     /// Whether the last reply to PING shows that reads fail.
     pub fn refuses_reads(&self) -> bool {
         crate::replies::is_not_ready_error(self.last_error())
+    }
+
+    /// Returns why the instance turns the probe away.
+    pub fn refusal(&self) -> Option<ConnectionRefusal> {
+        let replied = ConnectionRefusal::of(self.last_error());
+        let is_tls_error = self.locked_out && self.last_error().starts_with("TLS");
+        replied.or(is_tls_error.then_some(ConnectionRefusal::Certificate))
     }
 
     /// The last error; empty when there is none.

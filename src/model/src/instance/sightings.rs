@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::{Address, Group, GroupId, Instant, RedisClusterName, RedisClusterSnapshot, RequiredCommand, Sighting};
+use crate::{
+    Address, Group, GroupId, InstanceSetups, Instant, RedisClusterName, RedisClusterSnapshot, RequiredCommand, Sighting,
+};
 
 /// One unit of work in building a large reply.
 pub type ReplyJob<'a> = Box<dyn FnOnce() + Send + 'a>;
@@ -48,6 +50,11 @@ pub trait Sightings: Send + Sync {
     /// Returns, per replica, the primary's ACL users that could not authenticate there.
     fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
         BTreeMap::new()
+    }
+
+    /// Returns the setup of each member that this node has checked.
+    fn setups(&self, _group: &Group) -> InstanceSetups {
+        InstanceSetups::new()
     }
 
     /// Whether the primary denied `ACL LIST` when this node last sent it.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::CollectMap;
+use crate::access::PasswordHash;
 
 /// Stored in place of password hashes for a user that needs no password.
 const NO_PASSWORD: &str = "nopass";
@@ -36,6 +37,24 @@ impl InstanceUsers {
             (is_on && !passwords.is_empty()).then(|| (name.to_owned(), passwords))
         };
         Self(lines.into_iter().filter_map(user).collect_map())
+    }
+
+    /// Returns the users of a Redis without ACLs, given its `requirepass`.
+    pub fn with_password(password: &str) -> Self {
+        let rule = match password {
+            "" => NO_PASSWORD.to_owned(),
+            _ => format!("#{}", PasswordHash::of(password.as_bytes()).as_str()),
+        };
+        Self::parse([format!("user {} on {rule}", Self::DEFAULT_USER).as_str()])
+    }
+
+    /// Whether the instance is known to reject this login. Dragonfly lists only the beginning of each hash.
+    pub fn rejects(&self, user: &str, password: &PasswordHash) -> bool {
+        let matches = |rule: &String| match rule.strip_prefix('#') {
+            Some(hash) => hash == password.as_str() || PasswordHash::parse(hash).is_none(),
+            None => true,
+        };
+        !self.0.get(user).is_some_and(|rules| rules.iter().any(matches))
     }
 
     /// Whether the instance serves clients that do not authenticate.

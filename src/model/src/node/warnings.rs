@@ -23,4 +23,7 @@ pub struct NodeWarnings {
     /// The node leads, but has been unable to send orders, commit entries or get votes for a while.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub stuck_leader: bool,
+    /// The port of `http-listen`, while another program has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub taken_http_port: Option<u16>,
 }

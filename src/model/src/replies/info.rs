@@ -16,7 +16,7 @@ use crate::resp::info_fields;
 use crate::text::truncate;
 use crate::{
     AckingReplicas, Address, AofState, CollectMap, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
-    MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
+    MemorySizes, NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -94,6 +94,7 @@ struct RawInfoFields {
     named_replicas: Vec<NamedReplica>,
     silent_replicas: Vec<Address>,
     acking_replicas: AckingReplicas,
+    replication: ReplicationCounts,
 }
 
 /// Parses an INFO reply. Unknown lines are skipped, unreadable values count as missing, and of a repeated field the
@@ -158,6 +159,8 @@ impl RawInfoFields {
             "total_system_memory" => self.memory.installed = number(value),
             "mem_not_counted_for_evict" => self.memory.uncounted = number(value),
             "maxmemory_policy" => self.memory.evicts = value != "noeviction",
+            "sync_full" => self.replication.full_syncs = number(value),
+            "errorstat_READONLY" => self.replication.read_only_errors = error_count(value),
             _ => self.take_numbered(key, value),
         }
     }
@@ -180,6 +183,7 @@ impl RawInfoFields {
             if lag_s(value) >= SILENT_S {
                 self.silent_replicas.extend(Address::parse(host, port));
             }
+            self.replication.syncing_replicas += u32::from(!value.contains("online"));
             let known = self.replicas.len() + self.named_replicas.len();
             self.take_replica(host, port, offset);
             if value.contains(",state=online,") && lag_s(value) <= WriteMinimum::MAX_LAG_S.into() {
@@ -273,6 +277,7 @@ impl RawInfoFields {
             replicas: self.replicas,
             named_replicas: self.named_replicas,
             unresponsive_replicas: self.silent_replicas,
+            replication: self.replication,
         })
     }
 }
@@ -356,6 +361,12 @@ fn replication_id(value: &str) -> Option<Arc<str>> {
 
 fn number(value: &str) -> u64 {
     value.parse().unwrap_or_default()
+}
+
+/// Parses the value of an `errorstat_` field: `count=N`.
+pub fn error_count(value: &str) -> u64 {
+    let count = value.strip_prefix("count=").and_then(|rest| rest.split(',').next());
+    count.map_or(0, number)
 }
 
 fn short(value: &str) -> String {

@@ -7,6 +7,33 @@ use crate::resp::Reply;
 /// Prefix of the reply to a new connection when `maxclients` is reached.
 const FULL: &str = "ERR max number of clients";
 
+/// Why a running instance turns a connection of the nodes away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectionRefusal {
+    /// `protected-mode`, which refuses every client on another host.
+    ProtectedMode,
+    Password,
+    Permission,
+    MaxClients,
+    /// One side does not accept the TLS certificate of the other.
+    Certificate,
+}
+
+impl ConnectionRefusal {
+    /// Classifies an error reply.
+    pub fn of(text: &str) -> Option<Self> {
+        if text.starts_with("DENIED") {
+            Some(Self::ProtectedMode)
+        } else if is_maxclients_error(text) {
+            Some(Self::MaxClients)
+        } else if text.starts_with("NOPERM") {
+            Some(Self::Permission)
+        } else {
+            is_access_error(text).then_some(Self::Password)
+        }
+    }
+}
+
 /// Whether an error text means that `maxclients` is reached. The instance still serves its open connections.
 pub fn is_maxclients_error(text: &str) -> bool {
     text.starts_with(FULL)
@@ -15,6 +42,11 @@ pub fn is_maxclients_error(text: &str) -> bool {
 /// Whether an instance is alive, but serves no data: it is loading, or has lost its primary and may not serve stale data.
 pub fn is_not_ready_error(text: &str) -> bool {
     text.starts_with("LOADING") || text.starts_with("MASTERDOWN")
+}
+
+/// Whether an instance would accept the same command later: it is not ready, or runs a script.
+pub fn is_temporary_error(text: &str) -> bool {
+    is_not_ready_error(text) || text.starts_with("BUSY ")
 }
 
 /// Whether a reply is an `OOM` error: the instance is above `maxmemory`. Before Redis 7.2 it then

@@ -1,19 +1,21 @@
-//! Results of access checks on instances: the commands each denies to this node, and its ACL users.
+//! Results of access checks on instances: the commands each denies to this node, and its setup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::{
-    Address, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceUsers, RequiredCommand,
+    Address, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceSetup, InstanceSetups,
+    RequiredCommand,
 };
 
-/// The latest access check of each instance: denied commands and ACL users.
+/// The latest access check of each instance: denied commands and setup.
 #[derive(Default)]
 pub(super) struct AccessChecks {
     /// The commands that each member denies, with the credentials that were checked.
     refused: BTreeMap<GroupId, BTreeMap<Address, (InstanceConnectInfo, Vec<RequiredCommand>)>>,
-    /// The ACL users of each member. Members with identical users share one allocation.
-    logins: BTreeMap<GroupId, BTreeMap<Address, Arc<InstanceUsers>>>,
+    /// Members with identical setups share one allocation.
+    setups: BTreeMap<GroupId, InstanceSetups>,
     /// The members that denied `ACL LIST` when it was last sent.
     hiding_users: BTreeSet<(GroupId, Address)>,
 }
@@ -37,35 +39,46 @@ impl AccessChecks {
         let address = login.address;
         self.hiding_users
             .extend(reception.denies_user_list.then_some((group, address)));
-        let has_other_logins = self.put_logins(group, address, reception.users);
+        if reception.setup.users.is_some() {
+            self.hiding_users.remove(&(group, address));
+        }
+        let has_other_setup = self.put_setup(group, address, reception.setup);
         if reception.refused.is_empty() {
-            return remove(&mut self.refused, group, address) || has_other_logins;
+            return remove(&mut self.refused, group, address) || has_other_setup;
         }
         let refused = (login, reception.refused);
         let members = self.refused.entry(group).or_default();
         let is_same = members.get(&address) == Some(&refused);
         members.insert(address, refused);
-        !is_same || has_other_logins
+        !is_same || has_other_setup
     }
 
-    fn put_logins(&mut self, group: GroupId, address: Address, logins: Option<InstanceUsers>) -> bool {
-        let Some(logins) = logins else {
-            return remove(&mut self.logins, group, address);
-        };
-        self.hiding_users.remove(&(group, address));
-        let members = self.logins.entry(group).or_default();
-        let is_same = members.get(&address).is_some_and(|known| **known == logins);
+    fn put_setup(&mut self, group: GroupId, address: Address, setup: InstanceSetup) -> bool {
+        let members = self.setups.entry(group).or_default();
+        let is_same = members.get(&address).is_some_and(|known| **known == setup);
         if !is_same {
-            let shared = members.values().find(|known| ***known == logins).cloned();
-            members.insert(address, shared.unwrap_or_else(|| Arc::new(logins)));
+            let shared = members.values().find(|known| ***known == setup).cloned();
+            members.insert(address, shared.unwrap_or_else(|| Arc::new(setup)));
         }
         !is_same
+    }
+
+    pub(super) fn put_refusal(&mut self, group: GroupId, address: Address, refusal: Option<ConnectionRefusal>) {
+        let known = self.setups.get(&group).and_then(|members| members.get(&address));
+        if known.and_then(|known| known.refusal) != refusal {
+            let known = known.map(|known| InstanceSetup::clone(known)).unwrap_or_default();
+            self.put_setup(group, address, InstanceSetup { refusal, ..known });
+        }
+    }
+
+    pub(super) fn setups(&self, group: GroupId) -> InstanceSetups {
+        self.setups.get(&group).cloned().unwrap_or_default()
     }
 
     /// Removes an instance's access check. Returns whether one was recorded.
     pub(super) fn forget(&mut self, group: GroupId, address: Address) -> bool {
         self.hiding_users.remove(&(group, address));
-        remove(&mut self.refused, group, address) | remove(&mut self.logins, group, address)
+        remove(&mut self.refused, group, address) | remove(&mut self.setups, group, address)
     }
 
     pub(super) fn hides_users(&self, group: &Group) -> bool {
@@ -89,16 +102,21 @@ impl AccessChecks {
         check.is_some_and(|(_, refused)| RequiredCommand::FOR_MINIMUM.iter().any(|one| refused.contains(one)))
     }
 
-    /// Returns, for each member, the primary's ACL users that the member lacks.
+    /// Returns, for each member that may be promoted, the primary's ACL users that the member lacks.
     pub(super) fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
-        let members = self.logins.get(&group.id);
+        let members = self.setups.get(&group.id);
         let Some((members, primary)) = members.and_then(|members| Some((members, members.get(&group.primary)?))) else {
             return BTreeMap::new();
         };
-        let others = members.iter().filter(|(_, logins)| !Arc::ptr_eq(logins, primary));
-        let lacking = others.map(|(address, logins)| {
-            let users: BTreeSet<&str> = logins.missing_from(primary).collect();
-            (*address, users.into_iter().map(str::to_owned).collect::<Vec<_>>())
+        let may_serve = |address: &Address| {
+            let member = group.members.get(address);
+            member.is_none_or(|member| member.joining || member.priority != Some(0))
+        };
+        let others = members.iter();
+        let others = others.filter(|(address, setup)| !Arc::ptr_eq(setup, primary) && may_serve(address));
+        let lacking = others.filter_map(|(address, setup)| {
+            let users: BTreeSet<&str> = setup.users.as_ref()?.missing_from(primary.users.as_ref()?).collect();
+            Some((*address, users.into_iter().map(str::to_owned).collect::<Vec<_>>()))
         });
         lacking.filter(|(_, users)| !users.is_empty()).collect_map()
     }

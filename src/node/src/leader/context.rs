@@ -37,6 +37,14 @@ impl LeaderContext for LeaderState {
         self.proposals.holds_lease()
     }
 
+    fn is_node_down(&self, node: NodeId) -> bool {
+        self.board
+            .status()
+            .peers
+            .iter()
+            .any(|peer| peer.id == node && peer.down)
+    }
+
     fn state(&self) -> Arc<State> {
         self.board.state()
     }

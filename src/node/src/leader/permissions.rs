@@ -1,29 +1,33 @@
-//! Periodically checks which commands each instance denies to this node, and which ACL users it
-//! has. Runs on every node, because each reports such problems in the `warning` field of `SENTINEL
-//! MASTER`.
+//! Periodically checks which commands each instance denies to this node, and reads its setup. Runs on every node, because each reports
+//! such problems in `status` and in the `warning` field of `SENTINEL MASTER`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_model::replies::OrderError;
+use cfgserver_model::replies::{ConnectionRefusal, LinkError, OrderError};
 use cfgserver_model::{
-    Address, CollectMap, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, Sightings as _,
+    Address, CollectMap, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, SetupFault,
+    Sightings as _,
 };
 use cfgserver_state::State;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
+use crate::board::Board;
 use crate::leader::LeaderState;
 
-/// Interval between checks of an instance. Long, because permissions rarely change and denials show
-/// up in the instance's ACL log.
-const CHECK_INTERVAL_MS: DurationMs = 300_000;
+/// Interval between checks of an instance in a small fleet, where a changed password is noticed within a minute.
+const INTERVAL_MS_MIN: DurationMs = 30_000;
+/// The interval grows with the fleet, because each check opens a connection.
+const INTERVAL_MS_PER_INSTANCE: DurationMs = 200;
+/// Interval in a large fleet, and for an instance that denies commands: each denial shows up in its ACL log.
+const INTERVAL_MS_MAX: DurationMs = 300_000;
 /// Retry interval for an instance that refuses to list its users. Each attempt adds a denial to its
 /// ACL log.
 const USER_LIST_RETRY_MS: DurationMs = 6 * 3_600_000;
-/// Backoff before rechecking an instance that did not answer, lacks some of its primary's users, or denies what
-/// `confirming-replicas` needs.
+/// Backoff before rechecking an instance that did not answer, denies what `confirming-replicas` needs, or whose group has differing
+/// passwords or users.
 const RETRY_MS: DurationMs = 15_000;
 /// Timeout for an instance's reply.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -52,11 +56,13 @@ struct AccessCheckSchedule {
     queue: BTreeSet<(Instant, InstanceKey)>,
     /// Instances that refuse to list their users, with the time of the refusal.
     secretive: BTreeMap<InstanceKey, Instant>,
+    /// Instances whose group had differing passwords or users at their last check.
+    differing: BTreeSet<InstanceKey>,
 }
 
 impl AccessCheckSchedule {
     /// Syncs the schedule with a group's current members, and returns the removed ones. An instance
-    /// is checked immediately if its run id, credentials or renamed commands changed, or `confirming-replicas`
+    /// is checked immediately if its run id, credentials or renamed commands changed, it has joined, or `confirming-replicas`
     /// was turned on or off.
     fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<InstanceKey> {
         let members = group.into_iter().flat_map(|group| {
@@ -72,11 +78,15 @@ impl AccessCheckSchedule {
                 self.queue.remove(&(due, *place));
             }
             self.secretive.remove(place);
+            self.differing.remove(place);
         }
         for (place, group) in wanted {
             // Check again after a restart too: the new process may lack users that were never persisted.
             let checked = |group: &Group| {
-                let process = group.members.get(&place.1).map(|member| member.run_id.clone());
+                let process = group
+                    .members
+                    .get(&place.1)
+                    .map(|member| (member.run_id.clone(), member.joining));
                 (
                     process,
                     InstanceConnectInfo::new(place.1, &group.config),
@@ -113,10 +123,10 @@ impl AccessCheckSchedule {
         refused_at.is_none_or(|at| now.since(*at) >= USER_LIST_RETRY_MS)
     }
 
-    /// Returns the next instance that is due, and reschedules it one regular interval ahead.
+    /// Returns the next instance that is due, and postpones its next check until this one has ended.
     fn take(&mut self, now: Instant) -> Option<(InstanceKey, InstanceConnectInfo)> {
         let (_, place) = self.queue.first().copied().filter(|(due, _)| *due <= now)?;
-        self.reschedule(place, now.plus(CHECK_INTERVAL_MS));
+        self.reschedule(place, now.plus(INTERVAL_MS_MAX));
         Some((place, self.target(&place)?))
     }
 
@@ -176,25 +186,55 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
     if rounds.target(&place).as_ref() != Some(&target) {
         return;
     }
-    match told {
-        Ok(Some(reception)) => {
-            let now = shared.clock.now();
-            if reception.users.is_some() {
-                rounds.secretive.remove(&place);
-            } else if rounds.asks_for_users(&place, now) {
-                rounds.secretive.insert(place, now);
-            }
-            shared.board.put_access_check(place.0, target.clone(), reception);
-            let state = shared.board.state();
-            let awaits_correction = state.group(place.0).is_some_and(|group| {
-                shared.board.lacking_logins(group).contains_key(&place.1)
-                    || group.durability.is_some() && shared.board.denies_config(place.0, place.1)
-            });
-            if awaits_correction {
-                rounds.reschedule(place, now.plus(RETRY_MS));
-            }
-        }
-        // Keep the earlier results. The probe reports why the instance does not answer.
-        Ok(None) | Err(_) => rounds.reschedule(place, shared.clock.now().plus(RETRY_MS)),
+    let (board, now) = (&shared.board, shared.clock.now());
+    let Ok(Some(reception)) = told else {
+        let refusal = match &told {
+            Err(OrderError::Link(LinkError::Auth(text))) => ConnectionRefusal::of(text),
+            _ => None,
+        };
+        // Keep the earlier results. The probe reports an instance that does not answer.
+        board.put_refusal(place.0, place.1, refusal);
+        return rounds.reschedule(place, now.plus(RETRY_MS));
+    };
+    let state = board.state();
+    let Some(group) = state.group(place.0) else { return };
+    if reception.setup.users.is_some() {
+        rounds.secretive.remove(&place);
+    } else if rounds.asks_for_users(&place, now) {
+        rounds.secretive.insert(place, now);
     }
+    let is_denied = !reception.refused.is_empty();
+    let did_differ = setups_differ(board, group);
+    board.put_access_check(place.0, target, reception);
+    let differs = setups_differ(board, group);
+    if differs && !did_differ {
+        // The other members may have been changed too since their last checks.
+        for address in group.members.keys() {
+            rounds.reschedule((place.0, *address), now);
+        }
+    }
+    if differs {
+        rounds.differing.insert(place);
+    } else {
+        rounds.differing.remove(&place);
+    }
+    let interval_ms =
+        |instances: usize, min_ms| (instances as DurationMs * INTERVAL_MS_PER_INSTANCE).clamp(min_ms, INTERVAL_MS_MAX);
+    let pause_ms = if group.durability.is_some() && board.denies_config(place.0, place.1) {
+        RETRY_MS
+    } else if differs {
+        interval_ms(rounds.differing.len(), RETRY_MS)
+    } else if is_denied {
+        INTERVAL_MS_MAX
+    } else {
+        interval_ms(rounds.targets.len(), INTERVAL_MS_MIN)
+    };
+    rounds.reschedule(place, now.plus(pause_ms));
+}
+
+/// Whether a member could not log in to another, or lacks users of the primary.
+fn setups_differ(board: &Board, group: &Group) -> bool {
+    let setups = board.setups(group);
+    let cannot_log_in = |address: &Address| SetupFault::of_login(group, *address, &setups).is_some();
+    group.members.keys().any(cannot_log_in) || !board.lacking_logins(group).is_empty()
 }

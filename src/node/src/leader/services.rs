@@ -93,33 +93,36 @@ pub(super) async fn next_term(leadership: &mut watch::Receiver<Leadership>) -> O
     }
 }
 
-/// Answers queries about Redis settings. Queries that survey all instances run one at a time and do
+/// Answers queries about Redis settings. Those that ask instances run one at a time and do
 /// not block the others.
 pub(super) async fn answer_queries(
     shared: Arc<LeaderState>,
     mut asked: mpsc::Receiver<QueuedLeaderRequest<SettingsQuery>>,
 ) {
     let shared = &shared;
-    let (surveys, mut wanted) = mpsc::channel::<(String, oneshot::Sender<_>)>(WAITING_MAX);
+    let (surveys, mut wanted) = mpsc::channel::<(SettingsQuery, oneshot::Sender<_>)>(WAITING_MAX);
+    let result = async move |request: SettingsQuery| match request {
+        _ if shared.term().is_none() => Err(WriteError::NoLeader),
+        SettingsQuery::Rollout => WriteReply::document(&conversations::report_settings(shared.as_ref())),
+        SettingsQuery::Config { pattern } => {
+            WriteReply::document(&conversations::survey_settings(shared.as_ref(), &pattern).await)
+        }
+        SettingsQuery::Check { name, rewrites } => conversations::check_setup(shared.as_ref(), &name, rewrites).await,
+    };
     let answer = async move {
         while let Some(QueuedLeaderRequest { request, reply, .. }) = asked.recv().await {
-            let result = match request {
-                _ if shared.term().is_none() => Err(WriteError::NoLeader),
-                SettingsQuery::Rollout => WriteReply::document(&conversations::report_settings(shared.as_ref())),
-                SettingsQuery::Config { pattern } => {
-                    _ = surveys.send((pattern, reply)).await;
-                    continue;
-                }
-            };
-            _ = reply.send(result);
+            if request == SettingsQuery::Rollout {
+                _ = reply.send(result(request).await);
+            } else {
+                _ = surveys.send((request, reply)).await;
+            }
         }
     };
     let ask_all = async move {
-        while let Some((pattern, reply)) = wanted.recv().await {
+        while let Some((request, reply)) = wanted.recv().await {
             // Skip the survey if its client has given up.
             if !reply.is_closed() {
-                let survey = conversations::survey_settings(shared.as_ref(), &pattern).await;
-                _ = reply.send(WriteReply::document(&survey));
+                _ = reply.send(result(request).await);
             }
         }
     };

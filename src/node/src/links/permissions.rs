@@ -1,4 +1,4 @@
-//! Finds out which commands an instance denies, without executing them.
+//! Finds out which commands an instance denies, without executing them, and reads its setup.
 //!
 //! Inside a transaction, Redis rejects a forbidden or unknown command when it is queued. The
 //! transaction is never executed: it ends with its connection, because `DISCARD` would need another
@@ -7,28 +7,37 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_model::replies::{is_oom_error, is_permission_error};
-use cfgserver_model::{InstanceAccess, InstanceUsers, RequiredCommand};
+use cfgserver_model::replies::{ConnectionRefusal, is_oom_error, is_permission_error};
+use cfgserver_model::{InstanceAccess, InstanceSetup, InstanceUsers, RequiredCommand};
 use cfgserver_redis::{InstanceTarget, Link, LinkError, RedisReply, request};
 
-/// Returns the required commands that an instance denies and, if `with_logins`, its ACL users.
-/// Returns `None` if the instance replies with other errors, for example because it is loading or
-/// busy.
+/// Returns the required commands that an instance denies, and its setup; its ACL users only `with_logins`. Returns `None` if the
+/// instance replies with other errors, for example because it is loading or busy.
 pub async fn check_access(
     target: &InstanceTarget,
     with_logins: bool,
     limit: Duration,
 ) -> Result<Option<InstanceAccess>, LinkError> {
     let mut link = Link::connect(target, limit).await?;
-    let listed = match with_logins {
-        true => link.call(&[request(["ACL", "LIST"])], limit).await?.pop(),
-        false => None,
-    };
+    // An instance that turns the connection away replies once and closes it, which would fail a pipeline without that reply.
+    if let Some(RedisReply::Error(text)) = link.call(&[request(["PING"])], limit).await?.pop()
+        && ConnectionRefusal::of(&text).is_some()
+    {
+        return Err(LinkError::Auth(text.into_owned()));
+    }
+    let mut queries = InstanceSetup::NAMES
+        .map(|name| request(["CONFIG", "GET", name]))
+        .to_vec();
+    if with_logins {
+        queries.push(request(["ACL", "LIST"]));
+    }
+    let replies = link.call(&queries, limit).await?;
+    let listed = replies.get(InstanceSetup::NAMES.len());
     let refused = refused_commands(&mut link, limit).await?;
     Ok(refused.map(|refused| InstanceAccess {
         refused,
-        users: listed.as_ref().and_then(read_logins),
-        denies_user_list: listed.as_ref().is_some_and(is_permission_error),
+        setup: InstanceSetup::read(&replies, listed.and_then(read_logins)),
+        denies_user_list: listed.is_some_and(is_permission_error),
     }))
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use cfgserver_api::status::{ClientLoad, SelfCheck};
 use cfgserver_api::view::{Clients as _, Stats};
 use cfgserver_io::lock;
+use cfgserver_model::NodeWarnings;
 use cfgserver_model::Revision;
 use cfgserver_model::access::DenialReason;
 
@@ -128,7 +129,13 @@ pub(super) async fn sample(shared: Arc<ServerState>) {
             denied_logins: counters.denied_logins.load(Relaxed),
         };
         let complaints = self_check.check(&shared.board.status(), &load, now, shared.clock.wall());
-        *lock(&shared.board.complaints) = complaints;
+        {
+            let mut known = lock(&shared.board.complaints);
+            *known = NodeWarnings {
+                taken_http_port: known.taken_http_port,
+                ..complaints
+            };
+        }
         let (system, user) = cpu_us();
         counters.cpu_system_us.store(system, Relaxed);
         counters.cpu_user_us.store(user, Relaxed);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cfgserver_api::commands::{LocalAction, PauseScope, RenderRandom};
 use cfgserver_api::view::Files;
 use cfgserver_io::{lock, random, telemetry};
+use cfgserver_model::access::LocalKey;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::RuntimeSetting;
 use cfgserver_state::sentinel::errors;
@@ -83,7 +84,7 @@ pub(super) fn with_random_bytes(render: RenderRandom) -> Reply {
 /// Maximum bytes of lost writes per reply.
 const PART_BYTES: usize = 1 << 20;
 
-/// File system access for commands: checks script paths and reads lost writes.
+/// File system access for commands: script paths, lost writes and the local key.
 pub(super) struct LocalFiles(pub(super) Arc<Board>);
 
 impl Files for LocalFiles {
@@ -97,5 +98,9 @@ impl Files for LocalFiles {
         let folder = folder.ok_or("this node does not save lost writes: start it with --lost-writes-dir")?;
         let part = folder.read(file, offset, PART_BYTES);
         part.map_err(|error| format!("cannot read {file}: {error}"))
+    }
+
+    fn local_key(&self) -> Option<(&str, &LocalKey)> {
+        self.0.local_key.get().map(|stored| (stored.dir.as_str(), &stored.key))
     }
 }

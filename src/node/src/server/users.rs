@@ -16,9 +16,9 @@ pub(super) fn is_restricted(session: &Session, shared: &ServerState) -> bool {
     match session.login() {
         Some(AuthState::Required) => true,
         Some(AuthState::Unsettled) if !shared.board.state().users().default_user().is_open() => true,
-        Some(_) => session.is_untrusted_remote() && shared.board.status().protected,
+        Some(_) => shared.board.status().protected && session.is_untrusted(&shared.board.state()),
         // Sessions on the port for Sentinel-aware proxies cannot log in, so restrict them whether or not the node is protected.
-        None => session.is_untrusted_remote(),
+        None => session.is_untrusted(&shared.board.state()),
     }
 }
 

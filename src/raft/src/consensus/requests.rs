@@ -9,7 +9,7 @@ use LinkPurpose::{Admin, Forward};
 use LowDiskPolicy::{Allowed, Refused};
 use RequestTimeoutClass::{Long, Normal};
 use cfgserver_model::{GroupName, RedisClusterConfig, RequestedBy, Revision, settings};
-use cfgserver_protocol::{AdminRequest, FailoverOptions, JoinedAction, PlannedRequest, Write};
+use cfgserver_protocol::{AdminRequest, FailoverOptions, JoinedAction, PlannedRequest, SettingsQuery, Write};
 use cfgserver_state::{CLUSTER_REPAIRS_LEVEL, Command, FILES_LEVEL, FLUSH_LEVEL};
 
 use super::leader_api::{LeaderApi, WriteFuture};
@@ -160,7 +160,11 @@ impl<'a> RequestRow<'a> {
             }
             Write::RedisSettings(query) => {
                 let handler = service(|leader, _| leader.redis_settings(query.clone()));
-                row(3, Long, Admin, Allowed, handler)
+                let level = match query {
+                    SettingsQuery::Rollout | SettingsQuery::Config { .. } => 3,
+                    SettingsQuery::Check { .. } => 10,
+                };
+                row(level, Long, Admin, Allowed, handler)
             }
             Write::Admin(request) => {
                 let (level, limit) = match request {

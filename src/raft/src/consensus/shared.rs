@@ -300,7 +300,8 @@ impl ConsensusCore {
     pub(super) fn is_protected(&self) -> bool {
         let state = self.feed.state();
         let header = state.header();
-        self.protection.is_on(header.cluster.as_ref().map(|_| header.protected))
+        let of_cluster = header.cluster.as_ref().map(|_| header.protected);
+        header.shared.protect_local || self.protection.is_on(of_cluster)
     }
 
     /// Signals that the process must exit. Only the first failure is kept.

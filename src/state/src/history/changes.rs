@@ -478,6 +478,8 @@ fn header(found: &mut ChangeCollector, old: &StateHeader, new: &StateHeader, now
         object.text("resolve-hostnames", before, after);
         let [before, after] = [&old.shared, shared].map(|shared| yes_no(shared.announce_hostnames));
         object.text("announce-hostnames", before, after);
+        let [before, after] = [&old.shared, shared].map(|shared| yes_no(shared.protect_local));
+        object.text("protect-local", before, after);
         let ids: BTreeSet<&NodeId> = old.shared.announced.keys().chain(shared.announced.keys()).collect();
         for id in ids {
             let place = |announced: Option<&AnnouncedAddress>| match announced {

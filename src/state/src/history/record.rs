@@ -125,6 +125,13 @@ pub struct SwitchRecord {
     pub fault: Option<Arc<str>>,
 }
 
+impl SwitchRecord {
+    /// Whether a candidate was chosen, and did not become the primary. A failover that waits for a candidate has not begun.
+    pub fn is_aborted(&self) -> bool {
+        self.fault.is_some() && self.to.is_some()
+    }
+}
+
 named_enum! {
     /// The cause of a switch.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

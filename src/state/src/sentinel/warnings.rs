@@ -36,14 +36,7 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
         format!("refused by {}: {}", first(&addresses), commands.join(", "))
     });
     warnings.extend(each);
-    let mut lacking: BTreeMap<Vec<String>, Vec<Address>> = BTreeMap::new();
-    for (address, users) in seen.lacking_logins(group) {
-        lacking.entry(users).or_default().push(address);
-    }
-    warnings.extend(lacking.into_iter().map(|(users, addresses)| {
-        let (users, addresses) = (first(&users), first(&addresses));
-        format!("clients could not log in after a failover to {addresses}: users of the primary that it lacks, or knows by other passwords: {users}")
-    }));
+    warnings.extend(missing_users(group, seen));
     if group.manages_minimum() {
         warnings.extend(about_confirmed_writes(group, seen));
     } else if let Some(record) = &group.durability {
@@ -61,6 +54,19 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
         }));
     }
     warnings
+}
+
+/// Returns the warnings about replicas that lack users of the primary.
+pub fn missing_users(group: &Group, seen: &dyn Sightings) -> Vec<String> {
+    let mut lacking: BTreeMap<Vec<String>, Vec<Address>> = BTreeMap::new();
+    for (address, users) in seen.lacking_logins(group) {
+        lacking.entry(users).or_default().push(address);
+    }
+    let each = lacking.into_iter().map(|(users, addresses)| {
+        let (users, addresses) = (first(&users), first(&addresses));
+        format!("clients could not log in after a failover to {addresses}: users of the primary that it lacks, or knows by other passwords: {users}")
+    });
+    each.collect()
 }
 
 fn about_confirmed_writes(group: &Group, seen: &dyn Sightings) -> impl Iterator<Item = String> + use<> {

@@ -3,7 +3,7 @@
 use cfgserver_model::replies::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver_model::{
     AckingReplicas, Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
-    NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
+    NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// Any text at all.
@@ -195,6 +195,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         replicas,
         named_replicas,
         unresponsive_replicas: silent_replicas,
+        replication: replication(&lines),
     })
 }
 
@@ -211,6 +212,25 @@ fn acking(lines: &Lines) -> AckingReplicas {
         kept += usize::from(is_usable);
     }
     acking
+}
+
+fn replication(lines: &Lines) -> ReplicationCounts {
+    let (mut syncing_replicas, mut kept) = (0, 0);
+    for line in lines.numbered("slave") {
+        let has_fields = line.contains(['=', ',']);
+        syncing_replicas += u32::from(kept < REPLICA_LINES_MAX && has_fields && !line.contains("online"));
+        kept += usize::from(replica(line).is_some());
+    }
+    let errors = lines
+        .last(&["errorstat_READONLY"])
+        .and_then(|value| value.strip_prefix("count="));
+    ReplicationCounts {
+        full_syncs: lines.number("sync_full"),
+        read_only_errors: errors
+            .and_then(|rest| rest.split(',').next()?.parse().ok())
+            .unwrap_or(0),
+        syncing_replicas,
+    }
 }
 
 fn aof(lines: &Lines) -> AofState {

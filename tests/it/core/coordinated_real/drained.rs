@@ -111,7 +111,10 @@ fn a_host_is_drained_under_writers_rebooted_and_gets_its_primaries_back() {
         cluster.nodes[0].port
     );
     assert!(text.contains(&resume), "{text}");
-    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, String::new()));
+    assert_eq!(
+        run(&cluster.nodes[0], &["changes", "resume"]),
+        (0, "Resumed maintenance.\n".to_owned())
+    );
 
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
     let writers: Vec<Writer> = groups

@@ -65,7 +65,10 @@ fn a_group_with_data_moves_under_writers_and_always_has_as_many_copies_timed() {
     group.members[1].call(&["CONFIG", "SET", "rdbcompression", "no"]);
     monitor(&mut cluster, std::slice::from_ref(&group));
     let proxies = proxies(&world, &cluster.nodes[0], std::slice::from_ref(&group));
-    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, String::new()));
+    assert_eq!(
+        run(&cluster.nodes[0], &["changes", "resume"]),
+        (0, "Resumed maintenance.\n".to_owned())
+    );
     let new = NEW_HOSTS.map(|host| start(&world, host, None));
 
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
@@ -106,7 +109,10 @@ fn a_group_moves_to_other_hosts_without_losing_a_write_while_the_leader_is_kille
     let mut cluster = Cluster::start(&world, 3);
     let group = group(&world, 0);
     monitor(&mut cluster, std::slice::from_ref(&group));
-    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, String::new()));
+    assert_eq!(
+        run(&cluster.nodes[0], &["changes", "resume"]),
+        (0, "Resumed maintenance.\n".to_owned())
+    );
     let new = NEW_HOSTS.map(|host| start(&world, host, None));
     assert!(new[0].call(&["SET", "own", "1"]).is_ok());
 

@@ -792,6 +792,7 @@ impl TranscriptNode {
             replicas: Vec::new(),
             named_replicas: Vec::new(),
             unresponsive_replicas: Vec::new(),
+            replication: Default::default(),
             config_file: None,
             primary_silent_ms: 0,
             unsaved_changes: 0,

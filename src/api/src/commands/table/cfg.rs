@@ -5,8 +5,9 @@ use crate::commands::sent_addresses::ListKind;
 use crate::commands::spec::Run::{List, Plain};
 use crate::commands::spec::{Spec, help};
 use crate::commands::{
-    author, backup, balance, cfg, changes, explain, fleet, groups, history, inherited, joined, keeper, lost, metrics,
-    pools, proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, start, status, topology,
+    author, backup, balance, cfg, changes, explain, fleet, groups, history, inherited, joined, keeper, local, lost,
+    metrics, pools, proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, start, status,
+    topology,
 };
 
 /// The entry for CFG itself, without its subcommands.
@@ -76,6 +77,16 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         since: "0.2.0",
         changes: changes::changes,
         run: Plain(changes::planned),
+        ..STATE_ROW
+    },
+    Spec {
+        name: "cfg|check",
+        usage: "<group> [REWRITE]",
+        summary: "Checks how a group's instances are configured; REWRITE also tries CONFIG REWRITE on each. Used by cfgserver group add.",
+        since: "0.7.0",
+        arity: -3,
+        changes: cluster,
+        run: Plain(redis_settings::check),
         ..STATE_ROW
     },
     Spec {
@@ -189,6 +200,15 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         since: "0.2.0",
         run: Plain(pools::locate),
         ..STATE_ROW
+    },
+    Spec {
+        name: "cfg|local",
+        usage: "[<proof>]",
+        summary: "Proves that a client on the node's host can read its data directory. Used by the command line with protect-local.",
+        since: "0.7.0",
+        flags: &["loading", "stale", "no_auth"],
+        run: Plain(local::local),
+        ..EARLY_ROW
     },
     Spec {
         name: "cfg|lost",

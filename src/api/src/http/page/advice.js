@@ -5,7 +5,9 @@ import { h } from './elements.js';
 // Clients get errors, or no answer.
 const SUFFERED = new Set([
   'no-primary',
+  'primary-loading',
   'refuses-writes',
+  'writes-to-replica',
   'proxy-fails',
   'proxy-unrouted',
   'cluster-no-majority',
@@ -20,6 +22,7 @@ const SUFFERED = new Set([
 const DOUBTFUL = new Set([
   'unknown',
   'primary-silent',
+  'refuses-nodes',
   'promoted-elsewhere',
   'proxy-silent',
   'proxy-refused',
@@ -44,7 +47,15 @@ const NODES = ['node', 'list'];
 // command is the arguments of cfgserver, or a whole line for the host in question.
 const ADVICE = {
   'no-primary': why(['status', 'one-copy']),
+  'primary-silent': why(),
+  'primary-loading': why(),
   'refuses-writes': why(),
+  'refuses-nodes': why(),
+  'writes-to-replica': why(),
+  'cannot-rejoin': why(),
+  'replica-stuck': why(),
+  'missing-users': why(),
+  'would-refuse-writes': why(),
   'one-copy': why(['status', 'one-copy']),
   'confirming-replicas': why(),
   unknown: why(['status', 'one-copy']),
@@ -57,6 +68,8 @@ const ADVICE = {
   'leader-stuck': [details('Check its disk and network, or restart it'), NODES],
   'protection-differs': [details('Start it with --protected yes', 'Start them with --protected yes'), NODES],
   'disk-full': [details('Free up disk space'), NODES],
+  'leader-silent': [details('If that repeats, check its host'), NODES],
+  'http-port-taken': ['To see which program:', 'ss -ltnp'],
   stalled: [details('Give it more CPU or a faster disk', 'Give them more CPU or faster disks'), NODES],
   quarantined: why(),
   'promoted-elsewhere': why(),

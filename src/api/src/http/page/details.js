@@ -3,11 +3,11 @@
 import { commands, shellLine } from './advice.js';
 import { h, link, missing, section, state, table } from './elements.js';
 import { drainProgress, hostTable, memory } from './fleet.js';
+import { groupTable, health, isSuspect, lastSwitch } from './groups.js';
 import { history, timeline } from './history.js';
-import { map } from './node.js';
 import { proxiesOfPool } from './proxies.js';
 import { redisCluster } from './redis_clusters.js';
-import { HEALTH, address, count, hostOf, lag, span } from './words.js';
+import { count, hostOf, lag, span } from './words.js';
 
 // So many of the changes at one mark of the strip are read.
 export const CHANGES_MAX = 500;
@@ -29,18 +29,9 @@ export const about = {
   state: (state) => `v1/groups/${encodeURIComponent(state)}`,
 };
 
-const LEVEL = { ok: 'good', 'one-copy': 'warn', 'no-primary': 'bad', unknown: 'warn' };
 const ROWS = 40;
 
 export const title = (kind, name, ...more) => h('h2', { class: 'title' }, `${kind} `, h('b', null, name), more);
-
-const isSuspect = (instance) => map.suspects.some((one) => address(one.primary) === instance);
-
-export function health(row) {
-  if (row.health !== 'no-primary' && isSuspect(row.primary)) return state('warn', 'primary not replying');
-  if (row.health === 'ok' && row['refuses-writes']) return state('bad', 'refuses writes');
-  return state(LEVEL[row.health], HEALTH[row.health], row['down-ms'] !== null && ` for ${span(row['down-ms'])}`);
-}
 
 // For each daily task: its words, its command, and what follows the name of the group.
 const TASKS = [
@@ -62,16 +53,16 @@ export function group(answers, now, name) {
   );
   const past = answers.get(about.past(name));
   const status = answers.get('v1/status')?.value;
+  const problems = one.problems.filter(({ text }) => !one.reason || !text.endsWith(one.reason));
+  const warnings = one.warnings.filter((warning) => !problems.some(({ text }) => text.includes(warning)));
   const switches = past?.value?.filter((record) => record.what.switched).reverse() ?? [];
   const changes = past?.value ? { value: past.value.filter((record) => record.what.changed) } : past;
   return [
     title('Group', name, ' ', health(one)),
     one.reason && h('p', null, one.reason),
-    (one['refuses-writes'] ?? []).map((text) =>
-      h('p', { key: text }, h('b', { class: 'mark' }, '!'), ` refuses writes: ${text}`),
-    ),
+    problems.map(({ what, text }) => h('p', { key: `${what} ${text}` }, h('b', { class: 'mark' }, '!'), ` ${what} ${text}`)),
     (one.notes ?? []).map((text) => h('p', { key: text }, text)),
-    one.warnings.map((text) => h('p', { key: text }, h('b', { class: 'mark' }, '!'), ` ${text}`)),
+    warnings.map((text) => h('p', { key: text }, h('b', { class: 'mark' }, '!'), ` ${text}`)),
     section('Instances', instances(one.instances.map((row) => [row.address, row]))),
     section(
       'Failover',
@@ -87,7 +78,7 @@ export function group(answers, now, name) {
         ? switches.length > 0
           ? switches.map((record) => timeline(record, now, one['down-after-ms']))
           : h('p', { class: 'dim' }, 'None recorded.')
-        : missing(past),
+        : (lastSwitch(one, now) ?? missing(past)),
     ),
     section('Pools', servers.length > 0 ? h('ul', null, servers) : h('p', { class: 'dim' }, 'No pool uses it.')),
     section('Changes', history(changes, now, name)),
@@ -118,7 +109,8 @@ function instances(rows) {
   };
   const reachability = (row) => {
     if (row.state === 'down') return state('bad', `down for ${span(row['down-ms'] ?? 0)}`);
-    return isSuspect(row.address) ? state('warn', 'not replying') : state(...ANSWERS[row.state]);
+    if (isSuspect(row.address)) return state('warn', 'not replying');
+    return row['is-out-of-service'] ? state('bad', 'not serving') : state(...ANSWERS[row.state]);
   };
   const cells = ([key, row, group]) => [
     key,
@@ -181,24 +173,11 @@ function plan(answer) {
   ];
 }
 
-const groupRow = (row) => [
-  row.name,
-  [
-    link('group', row.name),
-    (row.servers ?? []).some((name) => name !== row.name) && h('span', { class: 'dim' }, ` ${row.servers.join(', ')}`),
-  ],
-  [health(row), row.reason && ` ${row.reason}`],
-  link('host', hostOf(row.primary), row.primary),
-];
-
-const groupTable = (key, list) =>
-  table(key, [['Group'], ['State'], ['Primary', 'wide']], list.groups.map(groupRow), ROWS, list['left-out']);
-
 export function pool(answers, now, name) {
   const answer = answers.get(about.pool(name));
   return [
     title('Pool', name),
-    section('Groups', answer?.value ? groupTable('pool', answer.value) : missing(answer)),
+    section('Groups', answer?.value ? groupTable('pool', answer.value, now) : missing(answer)),
     proxiesOfPool(answers.get('v1/status')?.value, name),
   ];
 }
@@ -233,7 +212,7 @@ export function only(answers, now, state) {
   const rows = answer?.value;
   return [
     title('Groups', STATES[state] ?? state),
-    rows ? (rows.groups.length > 0 ? groupTable('only', rows) : h('p', { class: 'dim' }, 'None.')) : missing(answer),
+    rows ? (rows.groups.length > 0 ? groupTable('only', rows, now) : h('p', { class: 'dim' }, 'None.')) : missing(answer),
   ];
 }
 
@@ -276,7 +255,7 @@ export function find(answers, now, text) {
       'Groups',
       answer?.value
         ? answer.value.groups.length > 0
-          ? groupTable('found', answer.value)
+          ? groupTable('found', answer.value, now)
           : h('p', { class: 'dim' }, 'None.')
         : missing(answer),
     ),

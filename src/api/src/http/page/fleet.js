@@ -3,6 +3,7 @@
 import { commandLine, commands, copyable } from './advice.js';
 import { begin, fold, h, link, missing, section, state, table, time } from './elements.js';
 import { note } from './findings.js';
+import { groupTable } from './groups.js';
 import { history } from './history.js';
 import { joined } from './joined.js';
 import { map } from './node.js';
@@ -18,12 +19,18 @@ const TASKS = [
   ['Add a user (admin, app, agent, run or monitoring):', ['user', 'add', 'NAME', '--role', 'ROLE']],
 ];
 
+// The groups of a small fleet, for the first screen. Their reasons are among the problems above them.
+export function allGroups(answers, now) {
+  const groups = answers.get('v1/status')?.value?.['all-groups']?.map((row) => ({ ...row, reason: '' }));
+  return groups ? [h('h2', { class: 'unseen' }, 'Groups'), ...groupTable('groups', { groups }, now).flat().filter(Boolean)] : [];
+}
+
 export function fleet(answers, now) {
   const status = answers.get('v1/status')?.value;
   if (!status) return [missing(answers.get('v1/status'))];
-  // The section on maintenance has more about drains, and the top of the page about silent primaries.
-  const isElsewhere = { drained: answers.get('v1/changes')?.value, 'primary-silent': map.suspects.length > 0 };
-  const notes = status.notes.filter((note) => !isElsewhere[note.kind]);
+  // The section on maintenance has more about drains.
+  const notes = status.notes.filter((note) => note.kind !== 'drained' || !answers.get('v1/changes')?.value);
+  const past = answers.get('v1/history?count=20');
   return [
     notes.length > 0 &&
       section(
@@ -35,7 +42,7 @@ export function fleet(answers, now) {
         ),
       ),
     work(status, answers.get('v1/changes'), now),
-    pools(status),
+    (status.pools.length > 0 || !status['all-groups']) && pools(status),
     replicas(status),
     joined(status, now),
     redisClusters(status),
@@ -43,7 +50,7 @@ export function fleet(answers, now) {
     zones(status),
     hosts(status),
     proxies(status),
-    section('Recent changes and failovers', history(answers.get('v1/history?count=20'), now)),
+    past?.value?.length > 0 && section('Recent changes and failovers', history(past, now)),
     nodes(status),
     section('Commands', commands(status, TASKS)),
   ];
@@ -52,7 +59,7 @@ export function fleet(answers, now) {
 function work(status, answer, now) {
   const changes = answer?.value;
   const title = 'Maintenance';
-  if (!changes) return section(title, missing(answer));
+  if (!changes) return answer?.error ? section(title, missing(answer)) : null;
   const { drains, balance, splits = [], groups = [], unused = [], 'redis-clusters': clusters = [] } = changes;
   const wanted = changes['planned-work'];
   const pausedUntil = wanted?.['paused-until'];
@@ -86,7 +93,7 @@ function work(status, answer, now) {
         h('ul', null, unused.map(unusedRow)),
       ),
   ].filter(Boolean);
-  return section(title, content.length > 0 ? content : h('p', { class: 'dim' }, 'Nothing is in progress.'));
+  return content.length > 0 && section(title, content);
 }
 
 // How far a drain is.

@@ -32,7 +32,8 @@ export function headline() {
   if (status.health === 'unknown') return withoutLeader();
   const cluster = status.cluster ? `cluster ${status.cluster.slice(0, 8)}` : 'no cluster';
   const up = status.nodes.filter((node) => !node.down).length;
-  const source = `${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(map.source['time-ms'])}`;
+  const version = status.nodes.find((node) => node.id === status.node)?.version;
+  const source = `${['cfgserver', version].join(' ').trim()}, ${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(map.source['time-ms'])}`;
   const unseen = status.proxies ? '' : '; the state of the proxies is unknown';
   const isOk = status.health === 'ok';
   const title = isOk ? 'OK: nothing needs attention' : `DEGRADED: ${firstBriefs(status.problems, 2)}`;

@@ -52,14 +52,17 @@ export function suspectLines(status, suspects, now) {
 }
 
 /**
- * The last failover of each group in the last minutes, the latest first. The map lists them for a minute too, without their times:
- * it is ahead of the history, and needs no permission to read that.
- * @returns {{ name: string, at?: number, revision?: number, from?: object, to?: object, outage?: number }[]}
+ * The last failover of each group in the last minutes, the latest first. The history has the most details, but needs a permission. The map
+ * is ahead of the status, but has no times.
+ * @returns {{ name: string, at?: number, revision?: number, from?: object | string, to?: object | string, outage?: number }[]}
  */
 export function recentFailovers(answers, map, now) {
   const ended = map.moves.filter((move) => move.kind === 'failover' && !move.running);
   const recorded = failoversSince(answers, now - RECENT);
-  const byName = new Map([...ended, ...recorded].map((one) => [one.name, one]));
+  const listed = (answers.get('v1/status')?.value?.['failed-over'] ?? [])
+    .map(({ name, primary, 'last-switch': last }) => ({ name, at: last['at-ms'], from: last.from, to: primary }))
+    .filter((one) => one.at > now - RECENT);
+  const byName = new Map([...ended, ...listed, ...recorded].map((one) => [one.name, one]));
   return [...byName.values()].sort((one, other) => (other.at ?? now) - (one.at ?? now));
 }
 

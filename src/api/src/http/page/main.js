@@ -4,7 +4,7 @@
 
 import { about, change, find, group, host, matches, only, place, pool } from './details.js';
 import { h, measureRoom, onChange, update, wantsMoreOf } from './elements.js';
-import { fleet } from './fleet.js';
+import { allGroups, fleet } from './fleet.js';
 import { headline } from './headline.js';
 import { drawMap } from './map.js';
 import { listen } from './map_input.js';
@@ -110,6 +110,7 @@ function draw() {
   at('main').hidden = !map.source;
   const parts = [
     () => update(at('urgent'), urgent(answers, map, now())),
+    () => update(at('groups'), kind === 'fleet' ? allGroups(answers, now()) : []),
     () => update(at('panel'), [h('div', { key: hash }, PANELS[kind]({ answers, map, now: now(), name }))]),
     () => update(at('time'), strip(answers, now(), kind === 'change' && name, renew)),
     () => update(at('tables'), [h('div', { key: hash }, VIEWS[kind].tables(answers, now(), name))]),

@@ -1,8 +1,9 @@
 // Beside the map: the load and a summary of what is chosen. The tables below have the rest.
 
 import { commandLine, copyable } from './advice.js';
-import { CHANGES_MAX, STATES, about, health, matches, title } from './details.js';
+import { CHANGES_MAX, STATES, about, matches, title } from './details.js';
 import { begin, h, link, missing, time } from './elements.js';
+import { health } from './groups.js';
 import { author, changed, history, timeline } from './history.js';
 import { countdown } from './incidents.js';
 import { namedRows, numbers, poolRows, rows, sizes } from './load.js';

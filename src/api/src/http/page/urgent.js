@@ -13,7 +13,9 @@ const LINES_OF_SORT = 2;
 export function urgent(answers, map, now) {
   const status = answers.get('v1/status')?.value;
   if (!status) return [];
-  const lines = (isMeant) => status.problems.filter(isMeant).map((one) => problem(status, one));
+  // The lines of suspects are newer, and count down.
+  const shown = status.problems.filter((one) => one.kind !== 'primary-silent' || map.suspects.length === 0);
+  const lines = (isMeant) => shown.filter(isMeant).map((one) => problem(status, one));
   const problems = [...lines(isSuffered), ...suspectLines(status, map.suspects, now), ...lines((one) => !isSuffered(one))];
   const work = [
     ...failoverLines(recentFailovers(answers, map, now), now),

@@ -105,8 +105,11 @@ export function count(number, noun) {
   return `${number} ${/[^aeou]y$/.test(noun) ? noun.slice(0, -1) + 'ies' : noun + 's'}`;
 }
 
-// An address of the history as `ip:port`.
-export const address = ({ ip, port }) => (ip.includes(':') ? `[${ip}]:${port}` : `${ip}:${port}`);
+// An address of the history as `ip:port`. Those of the status have that form already.
+export function address(place) {
+  if (typeof place === 'string') return place;
+  return place.ip.includes(':') ? `[${place.ip}]:${place.port}` : `${place.ip}:${place.port}`;
+}
 
 // The host of `ip:port`, as the list of hosts has it.
 export const hostOf = (address) => address.replace(/:\d+$/, '').replace(/^\[(.*)\]$/, '$1');

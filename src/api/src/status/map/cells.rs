@@ -9,8 +9,8 @@ use cfgserver_model::{
 use cfgserver_state::{Regions, State, Zones};
 use serde::{Serialize, Serializer};
 
-use super::suspects::Suspect;
 use crate::status::judge::without_primary;
+use crate::status::suspects::Suspect;
 use crate::status::write_refusals::write_refusals;
 use crate::status::{GroupHealth, StatusInput, down_since};
 
@@ -118,7 +118,9 @@ fn member<'a>(
         true if without_primary(group, seen) == Some(GroupHealth::NoPrimary) => CellState::Lost,
         false if is_down => CellState::Down,
         _ if !is_up => CellState::Unknown,
-        true if write_refusals(sources, group, seen).is_empty() => CellState::Primary,
+        true if write_refusals(sources, group, seen).is_empty() && !info.is_some_and(|info| info.loading) => {
+            CellState::Primary
+        }
         true => CellState::Refusing,
         false if !is_copy => CellState::Behind,
         false if group.bridges.contains(&address) => CellState::Bridge,

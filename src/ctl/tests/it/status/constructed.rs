@@ -377,6 +377,7 @@ impl ConstructedFleet {
         let group = self.group(name);
         let sighting = self.seen.get_mut(&(group.id, group.primary)).unwrap();
         sighting.ok_reply_at = Instant(self.now.0 - ms);
+        sighting.ping_sent_at = Some(sighting.ok_reply_at);
     }
 
     /// The host is drained for an hour.

@@ -11,7 +11,6 @@ use cfgserver_ctl::status::{Screen, StatusView, show, show_group};
 use cfgserver_model::release::Release;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::{AutoFailover, GroupMode, NodeWarnings, Role, Setting, Timestamp, WriteRefusal};
-use cfgserver_protocol::RaftRole;
 use cfgserver_test_support::{bench_limit, now};
 
 use super::constructed::ConstructedFleet;
@@ -238,7 +237,10 @@ fn a_primary_that_is_up_and_refuses_writes_is_a_problem_with_the_reason() {
     let status = fleet.status();
     assert_eq!(status.health, Health::Degraded);
     let reason = "OOM: 16.0 of 16.0 GiB of maxmemory in use, and nothing can be evicted";
-    assert_eq!(status.problems[0].text, format!("refuses writes: {reason}"));
+    assert_eq!(
+        status.problems[0].text,
+        format!("refuses writes: {reason} (raise maxmemory, or delete data)")
+    );
     assert_eq!(status.problems[0].names, ["orders-server001"]);
     let shown = show_group(&fleet.group_status("orders-server001"), &[]);
     assert!(
@@ -266,7 +268,8 @@ fn a_group_of_one_instance_is_well_only_if_the_fleet_file_wants_it_so() {
     assert_eq!(names, ["forgotten"]);
     assert_eq!(
         status.problems[0].text,
-        "has no healthy replica and cannot fail over: no replica is known"
+        "has no healthy replica and cannot fail over: no replica is known. Start one; if one is running, check its masterauth and the \
+         primary's protected-mode"
     );
     assert_eq!((status.without_pool.ok, status.without_pool.one_copy), (1, 1));
 }
@@ -319,16 +322,15 @@ fn a_node_on_a_drained_host_is_expected_to_be_away() {
 }
 
 #[test]
-fn a_primary_that_does_not_reply_is_mentioned_before_it_counts_as_down() {
+fn a_primary_that_does_not_reply_is_a_problem_before_it_counts_as_down() {
     let mut fleet = fleet();
     fleet.set("orders-server001", Setting::DownAfterMs(30_000));
     fleet.silence_primary("orders-server001", 8_000);
-    assert_eq!(fleet.status().notes, [], "only the leader asks every second");
-    (fleet.node.leader, fleet.node.role) = (Some(1), RaftRole::Leader);
     let status = fleet.status();
-    let expected = "orders-server001: its primary has not replied for 8 s (considered down after 30 s)";
-    assert_eq!(status.notes[0].text, expected);
-    assert_eq!(status.problems, []);
+    assert_eq!(kinds(&status), ["primary-silent"]);
+    let expected =
+        "has not replied for 8 s; failover in about 22 s. To fail over now: cfgserver failover orders-server001";
+    assert!(status.problems[0].text.ends_with(expected), "{:?}", status.problems);
 }
 
 #[test]

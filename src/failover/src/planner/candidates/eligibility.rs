@@ -114,6 +114,11 @@ macro_rules! accepted {
     };
 }
 
+impl Ineligible {
+    /// The end of each reason that an operator's failover can override. A page with several reasons gives this advice once.
+    pub const OLD_DATA_HINT: &str = accepted!("");
+}
+
 impl fmt::Display for Ineligible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {

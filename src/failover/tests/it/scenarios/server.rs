@@ -399,6 +399,7 @@ impl Server {
                 })
                 .collect(),
             unresponsive_replicas: Vec::new(),
+            replication: Default::default(),
             requests: RequestCounts::default(),
         }
     }

@@ -8,7 +8,7 @@ use std::fmt;
 
 use cfgserver_model::replies::{is_permission_error, setting_value};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Group, GroupConfig, OrderBy, Password};
+use cfgserver_model::{Address, Group, GroupConfig, InstanceUsers, OrderBy, Password, ReplicationLogin};
 
 /// The ACL user of clients that name no other.
 const DEFAULT_USER: &str = "default";
@@ -164,16 +164,26 @@ impl AccessConfig {
     }
 
     /// Returns the credentials with which to replicate from this instance: those that it uses
-    /// itself, or else the clients' password. Empty if it requires none; `None` if unknown.
+    /// itself if it accepts them, or else the clients' password. Empty if it requires none; `None` if unknown.
     fn replica_login(&self, group: JoinTarget<'_>) -> Option<(String, Password)> {
         let user = self.replica_user.clone().unwrap_or_default();
         match &self.replica_password {
-            Some(password) if !password.is_none() && (self.requires_auth || !user.is_empty()) => {
+            Some(password)
+                if !password.is_none() && (self.requires_auth || !user.is_empty()) && self.accepts(&user, password) =>
+            {
                 Some((user, password.clone()))
             }
             _ if !self.requires_auth => Some(Default::default()),
             _ => Some((String::new(), self.clients_password(group)?)),
         }
+    }
+
+    /// Whether a replica could log in to this instance, as far as the nodes may read its users.
+    fn accepts(&self, user: &str, password: &str) -> bool {
+        let Some(users) = &self.users else { return true };
+        let lines = Vec::from_iter(users.iter().map(|(name, rules)| format!("user {name} {rules}")));
+        let users = InstanceUsers::parse(lines.iter().map(String::as_str));
+        ReplicationLogin::new(user, password).fault_at(&users).is_none()
     }
 
     /// Returns the default user's password, if known. Falls back to the nodes' own password if they

@@ -124,7 +124,7 @@ async fn users_are_read_where_that_is_allowed() {
     let watcher = format!("user watcher on >secret {SENTINEL_PERMISSIONS}");
     let primary = Server::start(&["user app on >password ~* +@all", &watcher]).await;
     let replica = Server::start(&[]).await;
-    let logins = async |target: InstanceTarget| check_access(&target, true, SOON).await.unwrap().unwrap().users;
+    let logins = async |target: InstanceTarget| check_access(&target, true, SOON).await.unwrap().unwrap().setup.users;
     let of_primary = logins(primary.target()).await.unwrap();
     let of_replica = logins(replica.target()).await.unwrap();
     assert_eq!(
@@ -150,18 +150,20 @@ async fn a_renamed_command_is_refused_like_a_forbidden_one() {
 
 #[tokio::test]
 async fn an_instance_that_is_busy_or_has_no_failover_refuses_nothing() {
-    const TRIALS: usize = 12;
+    // PING and five times CONFIG GET come before it.
+    const MULTI: usize = 6;
+    const LAST_TRIAL: usize = MULTI + 12;
     let answer = |text: &str| Deed::Say(format!("{text}\r\n"));
     let loading = FakeRedis::start(move |_, number, name| match (number, name) {
-        (0, _) => healthy(name),
+        (..=MULTI, _) => healthy(name),
         (_, "SLAVEOF") => answer("-LOADING Redis is loading the dataset in memory"),
         _ => answer("+QUEUED"),
     });
     assert_eq!(refused(&target(&loading)).await, None);
     let old = FakeRedis::start(move |_, number, name| match (number, name) {
-        (0, _) => healthy(name),
-        (1..=TRIALS, "FAILOVER") => answer("-ERR unknown command 'FAILOVER'"),
-        (1..=TRIALS, _) => answer("+QUEUED"),
+        (..=MULTI, _) => healthy(name),
+        (..=LAST_TRIAL, "FAILOVER") => answer("-ERR unknown command 'FAILOVER'"),
+        (..=LAST_TRIAL, _) => answer("+QUEUED"),
         _ => panic!("{name} was sent after the last trial"),
     });
     assert_eq!(refused(&target(&old)).await, Some(Vec::new()));

@@ -1,18 +1,20 @@
 //! The bytes of the history, and of the authors of changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Author, ClusterId, InitialDefaults, LossCount, LostWrites, NodeLostWritesFile, RequestedBy, Timestamp, WriteLoss,
+    Author, ClusterId, ConfirmedLoss, Durability, InitialDefaults, LossCount, LostWrites, NodeLostWritesFile,
+    RequestedBy, StartFence, Timestamp, WriteLoss,
 };
 use cfgserver_state::{
-    AppliedFile, ChangedValue, Command, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, State, StateHeader,
-    SwitchKind, SwitchRecord,
+    AppliedFile, ChangedValue, Command, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, SharedSetting,
+    SharedSettings, State, StateHeader, SwitchKind, SwitchRecord,
 };
 use cfgserver_test_support::golden::Book;
 
 use super::groups::group;
-use super::values::{header, name, v4};
+use super::values::{header, name, run_id, v4};
 
 pub(super) fn by() -> RequestedBy {
     Some(Arc::new(Author {
@@ -51,6 +53,43 @@ fn initial_defaults_keep_their_bytes() {
         ..header()
     };
     super::record(&mut book, "header", &header);
+    book.close();
+}
+
+#[test]
+fn start_fences_and_local_protection_keep_their_bytes() {
+    let mut book = Book::new(
+        "fences.txt",
+        "Start fences, the verdict on confirmed writes, and protect-local: a format byte, then MessagePack.",
+    );
+    let fence = StartFence {
+        process: run_id('a'),
+        is_saved: true,
+        rewrites: Some(3),
+    };
+    let fenced = Durability {
+        fences: BTreeMap::from([(v4(1), fence)]),
+        covered: [v4(3)].into(),
+        ..super::groups::durability()
+    };
+    super::record(&mut book, "durability", &fenced);
+    for (name, verdict) in [
+        ("lost-none", ConfirmedLoss::None),
+        ("lost-possible", ConfirmedLoss::Possible),
+    ] {
+        let lost = LostWrites {
+            confirmed: Some(verdict),
+            ..lost_writes()
+        };
+        super::record(&mut book, name, &lost);
+    }
+    let settings = vec![SharedSetting::ProtectLocal(true)];
+    super::record(&mut book, "share", &super::values::normal(Command::Share { settings }));
+    let shared = SharedSettings {
+        protect_local: true,
+        ..SharedSettings::default()
+    };
+    super::record(&mut book, "header", &StateHeader { shared, ..header() });
     book.close();
 }
 

@@ -403,6 +403,7 @@ pub(super) fn shared() -> SharedSettings {
     SharedSettings {
         resolve_hostnames: true,
         announce_hostnames: true,
+        protect_local: false,
         announced: BTreeMap::from([(
             2,
             AnnouncedAddress {

@@ -78,6 +78,11 @@ pub fn no_such_user(name: &[u8]) -> Reply {
 
 /// In protected mode: a remote client attempted a change without authenticating.
 pub const PROTECTED: &str = "NOAUTH Protected mode: connect from the node's own host, or authenticate.";
+/// With `protect-local`: a client attempted a change without authenticating.
+pub const PROTECTED_LOCAL: &str =
+    "NOAUTH Protected mode: authenticate, or run the cfgserver command as root on the node's own host.";
+/// CFG LOCAL: the proof is wrong.
+pub const WRONG_LOCAL_PROOF: &str = "ERR This is not the proof of the node's local key for this connection";
 /// Added to the protocol error of a remote client whose request may have been too large for protected mode.
 pub const PROTECTED_LIMITS: &str =
     "in protected mode, a request above 64 KiB or an argument above 16 KiB needs a password";

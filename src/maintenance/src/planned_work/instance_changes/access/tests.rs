@@ -83,6 +83,7 @@ fn users_come_with_all_their_rules_and_the_default_user_last() {
     let primary = with_users(
         AccessConfig {
             requires_auth: true,
+            replica_user: Some("same".to_owned()),
             replica_password: Some(Password::from("key".to_owned())),
             ..open()
         },

@@ -1,15 +1,15 @@
-//! Primaries that have stopped replying and are not yet considered down, with the time left.
+//! Primaries that serve no client and are not yet considered down.
 
 use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::failover_blocker;
-use cfgserver_model::replies::is_access_error;
+use cfgserver_model::text::format_duration;
 use cfgserver_model::{
     Address, DurationMs, Group, Instant, LinkState, RedisClusterSnapshot, ShardNumber, Sighting, Verdict,
 };
 use serde::Serialize;
 
-use crate::status::judge::is_healthy;
+use crate::status::judge::{has_successor, without_primary};
 use crate::status::{StatusInput, nodes};
 
 /// A PING that is unanswered for this long is more than a slow reply.
@@ -17,6 +17,46 @@ const UNANSWERED_MS_MIN: DurationMs = 1_000;
 /// A healthy primary is probed at least every 3 s, so a shorter gap between replies shows nothing.
 const REPLY_GAP_MS_MIN: DurationMs = 4_000;
 const NO_CANDIDATE: &str = "no replica can be promoted";
+
+/// Why a primary that still counts as up serves no client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PrimaryTrouble {
+    Silent { since: Instant },
+    Loading,
+}
+
+impl PrimaryTrouble {
+    pub(super) fn of(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Self> {
+        let sighting = seen.get(&group.primary)?;
+        let trouble = match silent_since(sighting, sources.now) {
+            // A node that has stalled may not have read the reply yet.
+            Some(_) if sources.node.stalled_since.is_some() && !sighting.refused => return None,
+            Some(since) => Self::Silent { since },
+            None if sighting.last_info.as_ref()?.loading => Self::Loading,
+            None => return None,
+        };
+        without_primary(group, seen).is_none().then_some(trouble)
+    }
+
+    pub(super) fn describe(self, group: &Group, seen: &BTreeMap<Address, Sighting>, now: Instant) -> String {
+        let (primary, sighting) = (group.primary, seen.get(&group.primary));
+        let (what, detail) = match self {
+            Self::Silent { since } => (
+                format!("has not replied for {}", format_duration(now.since(since))),
+                sighting.and_then(|sighting| Some(sighting.error.as_ref()?.to_string())),
+            ),
+            Self::Loading => {
+                let percent = sighting.and_then(|sighting| sighting.last_info.as_ref()?.loaded_percent);
+                (
+                    "is loading its data".to_owned(),
+                    percent.map(|percent| format!("{percent} %")),
+                )
+            }
+        };
+        let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
+        format!("primary {primary} {what}{detail}")
+    }
+}
 
 /// A primary that does not reply. Holds instants, so that a cached map has a current countdown.
 #[derive(Debug)]
@@ -51,9 +91,10 @@ impl Suspect {
         group: &Group,
         seen: &BTreeMap<Address, Sighting>,
     ) -> Option<Self> {
-        let has_primary = group.outage.is_none() && !group.unproven;
-        let sighting = seen.get(&group.primary).filter(|_| has_primary)?;
-        let since = silent_since(sighting, sources.now)?;
+        let PrimaryTrouble::Silent { since } = PrimaryTrouble::of(sources, group, seen)? else {
+            return None;
+        };
+        let sighting = seen.get(&group.primary)?;
         let mut down_after_ms = group.config.effective_down_after_ms();
         if sighting.refused && group.config.refused_after_ms > 0 {
             down_after_ms = down_after_ms.min(group.config.refused_after_ms);
@@ -64,7 +105,7 @@ impl Suspect {
             .map(|blocker| blocker.to_string())
             .or_else(|| sources.node.leader.is_none().then(|| "there is no leader".to_owned()))
             .or_else(|| nodes::failover_obstacle(sources, group))
-            .or_else(|| (!is_healthy(sources, group, seen)).then(|| NO_CANDIDATE.to_owned()));
+            .or_else(|| (!has_successor(sources, group, seen)).then(|| NO_CANDIDATE.to_owned()));
         Some(Self {
             name: group.name.to_string(),
             shard: None,
@@ -92,6 +133,16 @@ impl Suspect {
         suspects.collect()
     }
 
+    /// Says whether and when the nodes will fail over.
+    pub(super) fn outlook(&self, now: Instant) -> String {
+        let row = self.row(now);
+        match (row.blocker, row.down_in_ms.div_ceil(1_000)) {
+            (Some(why), _) => format!("no automatic failover: {why}"),
+            (None, 0) => "a failover is due".to_owned(),
+            (None, seconds) => format!("failover in about {seconds} s"),
+        }
+    }
+
     pub(super) fn row(&self, now: Instant) -> SuspectRow<'_> {
         let silent_ms = now.since(self.since);
         SuspectRow {
@@ -108,8 +159,8 @@ impl Suspect {
 /// Returns since when an instance that still counts as up has not replied. The age of the last reply is not enough: a node may
 /// probe a healthy primary only once a minute.
 fn silent_since(sighting: &Sighting, now: Instant) -> Option<Instant> {
-    // An instance that rejects this node may serve other clients, and is not failed over.
-    if sighting.verdict != Verdict::Up || is_access_error(sighting.last_error()) {
+    // An instance that rejects this node does reply, and is reported for that.
+    if sighting.verdict != Verdict::Up || sighting.refusal().is_some() {
         return None;
     }
     let is_connected = sighting.link == LinkState::Connected;

@@ -1,0 +1,134 @@
+//! Handles `CFG CHECK` on the leader: looks for mistakes in the configuration of a group's instances.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_model::replies::OrderError;
+use cfgserver_model::resp::request;
+use cfgserver_model::{
+    Address, CollectMap, DataDir, DurationMs, Group, GroupMode, GroupName, InstanceConnectInfo, InstanceInfo,
+    InstanceSetups, SetupFault, Sighting,
+};
+use cfgserver_protocol::{WriteError, WriteReply};
+use cfgserver_state::State;
+
+use crate::conversations::{Fence, LeaderContext, QUERY_TIMEOUT, all};
+
+/// How long to wait for the probes of a group that has just been added.
+const DISCOVERY_MS: DurationMs = 2_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Modules that are part of the server, and so are not written to its file.
+const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
+
+/// Replies with one sentence for each fault, as a JSON array. Only a new group asks for `rewrites`, because a rewrite undoes an
+/// edit of the file that waits for a restart.
+pub async fn check_setup(
+    context: &dyn LeaderContext,
+    name: &GroupName,
+    rewrites: bool,
+) -> Result<WriteReply, WriteError> {
+    let started = context.now();
+    let (group, seen) = loop {
+        let group = context.state().group_named(name.as_str()).cloned();
+        let group = group.ok_or_else(|| WriteError::Refused(format!("there is no group {name}")))?;
+        let seen = context.seen(group.id);
+        if is_discovered(&group, &seen) || context.now().since(started) >= DISCOVERY_MS {
+            break (group, seen);
+        }
+        context.sleep(POLL_INTERVAL).await;
+    };
+    let setups = read_setups(context, &group).await;
+    // The probe of an instance that has just let this node in may still remember an older password.
+    let mut unread = seen.clone();
+    unread.retain(|address, _| !setups.contains_key(address));
+    let mut faults = SetupFault::of_access(&group, &unread, &setups);
+    let mut trials = Vec::new();
+    for (address, sighting) in seen.iter().filter(|_| rewrites) {
+        trials.push(try_rewrite(context, &group, *address, sighting));
+    }
+    let failed: Vec<Option<(Address, SetupFault)>> = all(trials).await;
+    faults.extend(failed.into_iter().flatten());
+    faults.extend(SetupFault::of_trade_offs(&group, &seen));
+    let hidden = setups.iter().filter(|(_, setup)| setup.login.is_none());
+    faults.extend(hidden.map(|(address, _)| (*address, SetupFault::LoginUnchecked)));
+    WriteReply::document(&SetupFault::describe_all(name, &faults))
+}
+
+/// Whether the primary's replicas are members, and every member has answered the first requests of its probe or failed to.
+fn is_discovered(group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
+    let is_read = |sighting: &Sighting| match sighting.last_info {
+        Some(_) => sighting.dir != DataDir::Pending,
+        None => sighting.error.is_some(),
+    };
+    let primary = seen
+        .get(&group.primary)
+        .and_then(|sighting| sighting.last_info.as_ref());
+    let listed = primary.map_or(0, |info| info.replicas.len() + info.named_replicas.len());
+    group.members.len() > listed
+        && group
+            .members
+            .keys()
+            .all(|address| seen.get(address).is_some_and(is_read))
+}
+
+async fn read_setups(context: &dyn LeaderContext, group: &Group) -> InstanceSetups {
+    let mut asked = Vec::new();
+    for address in group.members.keys().copied() {
+        let login = InstanceConnectInfo::new(address, &group.config);
+        let access = context.links().reception(login, true, QUERY_TIMEOUT);
+        asked.push(async move { Some((address, Arc::new(access.await.ok()??.setup))) });
+    }
+    let setups: Vec<Option<_>> = all(asked).await;
+    setups.into_iter().flatten().collect_map()
+}
+
+/// Sends `CONFIG REWRITE`, as the first failover would: nothing else shows whether Redis can write its file.
+async fn try_rewrite(
+    context: &dyn LeaderContext,
+    group: &Group,
+    address: Address,
+    sighting: &Sighting,
+) -> Option<(Address, SetupFault)> {
+    let info = sighting.last_info.as_ref()?;
+    // With `confirming-replicas` the planner writes the files, and a plain rewrite would remove the start fence.
+    let is_desired = |state: &State, info: &InstanceInfo| {
+        let Some(group) = state.group(group.id) else {
+            return false;
+        };
+        let is_member = group
+            .members
+            .get(&address)
+            .is_some_and(|member| member.quarantine.is_none());
+        let is_managed = group.config.mode == GroupMode::Manage && !group.manages_minimum() && group.failover.is_none();
+        is_member && is_managed && info.config_file.is_some() && !info.loading
+    };
+    if !is_desired(&context.state(), info) || has_loaded_modules(&sighting.info_text()) {
+        return None;
+    }
+    let login = InstanceConnectInfo::new(address, &group.config);
+    let opening = context.links().open_beside(login, context.term()?, QUERY_TIMEOUT);
+    let mut connection = opening.await.ok()?;
+    let fence = Fence {
+        context,
+        process: &info.run_id,
+        is_desired: &is_desired,
+        timeout: Fence::ORDER_TIMEOUT,
+    };
+    match fence
+        .configure(connection.as_mut(), &[request(["CONFIG", "REWRITE"])])
+        .await
+    {
+        Err(OrderError::Refused(error)) => Some((address, SetupFault::of_rewrite(error)?)),
+        _ => None,
+    }
+}
+
+/// A rewrite saves the modules of the command line too, and Redis then refuses to start because it loads them twice.
+fn has_loaded_modules(info: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(info);
+    let mut names = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
+    names.any(|name| !BUILT_IN_MODULES.contains(&name))
+}

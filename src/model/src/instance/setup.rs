@@ -1,0 +1,354 @@
+//! Checks of how Redis instances are configured, each with the line of `redis.conf` that mends it. `status`, `group add`,
+//! `switchover`, `drain` and joining instances all use these.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::access::PasswordHash;
+use crate::replies::{ConnectionRefusal, is_temporary_error, setting_value};
+use crate::resp::Reply;
+use crate::text::shell;
+use crate::{Address, Group, GroupName, InstanceUsers, Sighting};
+
+/// The last known setup of each member of a group.
+pub type InstanceSetups = BTreeMap<Address, Arc<InstanceSetup>>;
+
+/// What a new connection has learned of an instance's configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InstanceSetup {
+    /// Why the instance refused the last new connection. The other fields are then from an earlier one.
+    pub refusal: Option<ConnectionRefusal>,
+    /// The instance's users; `None` if they were not queried or may not be read.
+    pub users: Option<InstanceUsers>,
+    /// Whether `requirepass` is set.
+    pub has_password: bool,
+    /// How the instance logs in to its primary; `None` if that is unknown.
+    pub login: Option<ReplicationLogin>,
+    /// The lower limit in `client-output-buffer-limit replica`; `None` if it is unknown or there is none.
+    pub replica_buffer_bytes: Option<u64>,
+}
+
+/// `masteruser` and `masterauth`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicationLogin {
+    /// Empty for the default user.
+    user: String,
+    password: Option<PasswordHash>,
+}
+
+/// Why a replica cannot log in to a primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginFault {
+    Missing,
+    Rejected,
+    /// Redis rejects a password if the default user has none.
+    Unneeded,
+}
+
+/// A mistake in the configuration of an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SetupFault {
+    Refuses(ConnectionRefusal),
+    /// The instance cannot replicate from `source`, which is the primary or may become it.
+    Login {
+        fault: LoginFault,
+        source: Address,
+    },
+    NoConfigFile,
+    /// `CONFIG REWRITE` failed with this error.
+    UnwritableConfigFile(String),
+    /// The nodes may not send `CONFIG REWRITE`.
+    RewriteDenied,
+    NoPersistence,
+    /// The group's only replica has `min-replicas-to-write`.
+    NeedsReplica,
+    /// `masterauth` cannot be read, or the instance logs in by certificate.
+    LoginUnchecked,
+}
+
+impl InstanceSetup {
+    /// The settings whose replies to `CONFIG GET` [`Self::read`] parses.
+    pub const NAMES: [&'static str; 5] = [
+        "requirepass",
+        "masteruser",
+        "masterauth",
+        "tls-auth-clients-user",
+        "client-output-buffer-limit",
+    ];
+
+    /// Parses the replies for [`Self::NAMES`]. `users` is the result of `ACL LIST`.
+    pub fn read(replies: &[Reply], users: Option<InstanceUsers>) -> Self {
+        let value = |place: usize| replies.get(place).and_then(setting_value);
+        let [password, replica_user, replica_password, certificate_field, buffers] = [0, 1, 2, 3, 4].map(value);
+        // Before Redis 6 there is no `masteruser`, and `requirepass` is the only login.
+        let only_password = password.filter(|_| replica_user.is_none());
+        let logs_in_by_certificate = certificate_field.is_some_and(|field| field != "off");
+        let login = replica_password.map(|password| ReplicationLogin::new(replica_user.unwrap_or_default(), password));
+        Self {
+            refusal: None,
+            users: users.or(only_password.map(InstanceUsers::with_password)),
+            has_password: password.is_some_and(|password| !password.is_empty()),
+            login: login.filter(|_| !logs_in_by_certificate),
+            replica_buffer_bytes: buffers.and_then(replica_buffer_bytes),
+        }
+    }
+
+    /// Returns why this instance is known to be unable to log in to `source`.
+    fn login_fault_at(&self, source: &Self) -> Option<LoginFault> {
+        let login = self.login.as_ref()?;
+        match &source.users {
+            Some(users) => login.fault_at(users),
+            // The default user may have further passwords, so only a missing one is certain to fail.
+            None => (source.has_password && login.password.is_none()).then_some(LoginFault::Missing),
+        }
+    }
+}
+
+/// Parses `normal 0 0 0 slave HARD SOFT SECONDS pubsub ...`.
+fn replica_buffer_bytes(limits: &str) -> Option<u64> {
+    let words = limits
+        .split(' ')
+        .skip_while(|word| !["slave", "replica"].contains(word));
+    let sizes = words.skip(1).take(2).filter_map(|size| size.parse::<u64>().ok());
+    sizes.filter(|bytes| *bytes > 0).min()
+}
+
+impl ReplicationLogin {
+    /// Empty texts stand for settings that are not set.
+    pub fn new(user: &str, password: &str) -> Self {
+        Self {
+            user: user.to_owned(),
+            password: (!password.is_empty()).then(|| PasswordHash::of(password.as_bytes())),
+        }
+    }
+
+    /// Returns why an instance with these users would reject this login.
+    pub fn fault_at(&self, users: &InstanceUsers) -> Option<LoginFault> {
+        let is_open = users.allows_unauthenticated();
+        let Some(password) = &self.password else {
+            return (!is_open).then_some(LoginFault::Missing);
+        };
+        if self.user.is_empty() && is_open {
+            return Some(LoginFault::Unneeded);
+        }
+        let user = if self.user.is_empty() {
+            InstanceUsers::DEFAULT_USER
+        } else {
+            &self.user
+        };
+        users.rejects(user, password).then_some(LoginFault::Rejected)
+    }
+}
+
+impl SetupFault {
+    /// Returns the members that refuse the nodes, or could not replicate from a member that is the primary or may become it.
+    pub fn of_access(
+        group: &Group,
+        seen: &BTreeMap<Address, Sighting>,
+        setups: &InstanceSetups,
+    ) -> Vec<(Address, Self)> {
+        let mut faults = Vec::new();
+        for (address, member) in &group.members {
+            if member.quarantine.is_some() {
+                continue;
+            }
+            let checked = setups.get(address).and_then(|setup| setup.refusal);
+            if let Some(refusal) = seen.get(address).and_then(Sighting::refusal).or(checked) {
+                faults.push((*address, Self::Refuses(refusal)));
+            } else if let Some(fault) = Self::of_login(group, *address, setups) {
+                faults.push((*address, fault));
+            }
+        }
+        faults
+    }
+
+    /// Returns why a member could not replicate. A joining instance is left out, because the leader sets its passwords.
+    pub fn of_login(group: &Group, address: Address, setups: &InstanceSetups) -> Option<Self> {
+        let is_joining = |address: Address| {
+            address != group.primary && group.members.get(&address).is_some_and(|member| member.joining)
+        };
+        let setup = setups.get(&address).filter(|_| !is_joining(address))?;
+        let successors = group
+            .replicas()
+            .filter(|(_, member)| member.priority != Some(0) && member.quarantine.is_none());
+        let sources = std::iter::once(group.primary).chain(successors.map(|(successor, _)| *successor));
+        for source in sources.filter(|source| *source != address && !is_joining(*source)) {
+            if let Some(fault) = setups.get(&source).and_then(|its| setup.login_fault_at(its)) {
+                return Some(Self::Login { fault, source });
+            }
+        }
+        None
+    }
+
+    /// Classifies the error of a `CONFIG REWRITE`; `None` if it says nothing about the file.
+    pub fn of_rewrite(error: String) -> Option<Self> {
+        if error.starts_with("NOPERM") || error.starts_with("ERR unknown") {
+            return Some(Self::RewriteDenied);
+        }
+        (!is_temporary_error(&error)).then_some(Self::UnwritableConfigFile(error))
+    }
+
+    /// Returns the risks that may be intended: a restart costs a member its role or its data, or a failover ends without writes.
+    pub fn of_trade_offs(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<(Address, Self)> {
+        let mut faults = Vec::new();
+        for (address, sighting) in seen {
+            let Some(info) = &sighting.last_info else { continue };
+            // Other servers than Redis and Valkey may not report their file.
+            if info.config_file.is_none() && info.run_id.is_real() {
+                faults.push((*address, Self::NoConfigFile));
+            }
+            if sighting.is_ephemeral() == Some(true) {
+                faults.push((*address, Self::NoPersistence));
+            }
+            let is_only_replica = group.members.len() == 2 && *address != group.primary;
+            if is_only_replica && info.needs_replicas && !group.manages_minimum() {
+                faults.push((*address, Self::NeedsReplica));
+            }
+        }
+        faults
+    }
+
+    /// Describes the fault and its remedy. The instance is the subject of the sentence.
+    pub fn describe(&self, group: &GroupName) -> String {
+        const AT_ONCE: &str = "and with CONFIG SET";
+        match self {
+            Self::Refuses(ConnectionRefusal::ProtectedMode) => format!(
+                "refuses clients from other hosts (DENIED), because it is in protected mode. Set a password, or \"protected-mode no\", \
+                 in its redis.conf {AT_ONCE} on its own host"
+            ),
+            Self::Refuses(ConnectionRefusal::Password) => format!(
+                "rejects the nodes' password, or needs one. Give all instances of the group the same requirepass, and the nodes that \
+                 password: cfgserver group set --auth-pass-file FILE {}",
+                shell::operand(group)
+            ),
+            Self::Refuses(ConnectionRefusal::Permission) => {
+                "denies the nodes' user PING or INFO (NOPERM). Grant the permissions in docs/security/authentication.md".to_owned()
+            }
+            Self::Refuses(ConnectionRefusal::MaxClients) => {
+                format!("refuses new connections, because it has too many clients. Raise maxclients in its redis.conf {AT_ONCE}")
+            }
+            Self::Refuses(ConnectionRefusal::Certificate) => {
+                "fails the TLS handshake with the nodes. Check the certificates and the CA on both sides".to_owned()
+            }
+            Self::Login { fault, source } => {
+                const SET: &str = "Set \"masterauth PASSWORD\"";
+                let (why, remedy) = match fault {
+                    LoginFault::Missing => ("it has no masterauth", SET),
+                    LoginFault::Rejected => ("its masterauth or masteruser is wrong or outdated", SET),
+                    LoginFault::Unneeded => ("it has masterauth, but that instance has no password", "Clear masterauth"),
+                };
+                format!("cannot log in to {source} as its replica: {why}. {remedy} in its redis.conf {AT_ONCE}")
+            }
+            Self::NoConfigFile => {
+                "runs without a configuration file, so a restart undoes a change of its role. Start it as: redis-server /PATH/redis.conf"
+                    .to_owned()
+            }
+            Self::UnwritableConfigFile(error) => format!(
+                "cannot rewrite its configuration file ({error}), so a restart undoes a change of its role. Make redis.conf and its folder \
+                 writable for the user of Redis"
+            ),
+            Self::RewriteDenied => {
+                "denies the nodes CONFIG REWRITE, so a restart undoes a change of its role. Grant \"+config|rewrite\" to their user, or \
+                 tell them the command's name with the group's setting rename-command"
+                    .to_owned()
+            }
+            Self::NeedsReplica => {
+                "has min-replicas-to-write and is the only replica, so after a failover it refuses writes until the former primary is \
+                 back. Add a replica, or set \"min-replicas-to-write 0\""
+                    .to_owned()
+            }
+            Self::LoginUnchecked => {
+                "was not checked for masterauth, because it denies CONFIG GET or logs in by certificate. Make sure that it can log in to \
+                 the other instances"
+                    .to_owned()
+            }
+            Self::NoPersistence => {
+                "has no persistence, so it restarts without its data. Unless it is a cache, set \"appendonly yes\" with CONFIG SET, and \
+                 then in its redis.conf"
+                    .to_owned()
+            }
+        }
+    }
+
+    /// Returns one sentence for each kind of fault, with the instances that have it.
+    pub fn describe_all(group: &GroupName, faults: &[(Address, Self)]) -> Vec<String> {
+        let mut kinds: Vec<(&Self, Vec<String>)> = Vec::new();
+        for (address, fault) in faults {
+            match kinds.iter_mut().find(|(known, _)| *known == fault) {
+                Some((_, addresses)) => addresses.push(address.to_string()),
+                None => kinds.push((fault, vec![address.to_string()])),
+            }
+        }
+        let sentence = |(fault, addresses): &(&Self, Vec<String>)| {
+            let each = if addresses.len() > 1 { "each of " } else { "" };
+            format!("{each}{} {}", addresses.join(", "), fault.describe(group))
+        };
+        kinds.iter().map(sentence).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The setup of an instance with these values of [`InstanceSetup::NAMES`]; `None` is a setting that its version lacks.
+    fn setup(values: [Option<&str>; 5], users: Option<&[String]>) -> InstanceSetup {
+        let reply =
+            |value: Option<&str>| Reply::Array(Reply::bulks(value.into_iter().flat_map(|value| ["name", value])));
+        let users = users.map(|lines| InstanceUsers::parse(lines.iter().map(String::as_str)));
+        InstanceSetup::read(&values.map(reply), users)
+    }
+
+    fn user(name: &str, passwords: &[&str]) -> String {
+        let hashes = passwords
+            .iter()
+            .map(|password| format!(" #{}", PasswordHash::of(password.as_bytes()).as_str()));
+        format!("user {name} on{} +@all", String::from_iter(hashes))
+    }
+
+    #[test]
+    fn a_login_is_faulty_only_if_redis_would_reject_it() {
+        use LoginFault::{Missing, Rejected, Unneeded};
+        let with_users = |users: &[String]| setup([Some(""), Some(""), Some(""), None, None], Some(users));
+        let open = with_users(&["user default on nopass +@all".to_owned(), user("sync", &["s"])]);
+        let rotating = with_users(&[user("default", &["old", "new"])]);
+        let without_default = with_users(&[user("sync", &["s"])]);
+        let short_hashes = with_users(&["user default on #2bb80d537b1da3e +@all".to_owned()]);
+        let hidden_users = setup([Some("new"), Some(""), Some(""), None, None], None);
+        let redis_5 = setup([Some("new"), None, Some(""), None, None], None);
+        for (user, password, source, fault) in [
+            ("", "", &open, None),
+            ("", "old", &open, Some(Unneeded)),
+            ("sync", "s", &open, None),
+            ("sync", "t", &open, Some(Rejected)),
+            ("", "", &rotating, Some(Missing)),
+            ("", "old", &rotating, None),
+            ("", "older", &rotating, Some(Rejected)),
+            ("", "s", &without_default, Some(Rejected)),
+            ("", "secret", &short_hashes, None),
+            ("", "", &hidden_users, Some(Missing)),
+            ("", "old", &hidden_users, None),
+            ("", "new", &redis_5, None),
+            ("", "old", &redis_5, Some(Rejected)),
+            ("", "", &InstanceSetup::default(), None),
+        ] {
+            let replica = setup([Some(""), Some(user), Some(password), Some("off"), None], None);
+            assert_eq!(
+                replica.login_fault_at(source),
+                fault,
+                "{user:?} {password:?} {source:?}"
+            );
+        }
+        let by_certificate = setup([Some(""), Some(""), Some(""), Some("CN"), None], None);
+        assert_eq!(by_certificate.login_fault_at(&rotating), None);
+    }
+
+    #[test]
+    fn the_lower_limit_of_the_replica_buffer_counts() {
+        let limit = |replicas: &str| replica_buffer_bytes(&format!("normal 1 1 1 slave {replicas} pubsub 2 2 2"));
+        assert_eq!(
+            ["900 300 60", "900 0 0", "0 0 0"].map(limit),
+            [Some(300), Some(900), None]
+        );
+    }
+}
