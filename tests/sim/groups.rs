@@ -9,7 +9,8 @@ use crate::{panics, reached};
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
-    regression_seeds: &[],
+    // They reach goals that the first seeds miss.
+    regression_seeds: &[2_126, 2_885],
     seeds: 900,
     goals: reached::goals,
     rare_goals: &[

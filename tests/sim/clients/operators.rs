@@ -252,19 +252,18 @@ impl Simulation {
     }
 
     /// Which replicas may be promoted or listed.
-    fn draw_region_rule(&mut self) -> &'static str {
-        self.core.chance.pick::<&str>(&[
-            " accept-loss-after-milliseconds 5000",
-            " failover-region any",
-            " failover-region auto",
-            " replicas-listed near",
-            " replicas-listed all",
-        ])
+    fn draw_region_rule(&mut self) -> String {
+        match *self.core.chance.pick(&["5000", "any", "auto", "near", "all"]) {
+            value @ ("any" | "auto") => format!(" failover-region {value}"),
+            value @ ("near" | "all") => format!(" replicas-listed {value}"),
+            ms => format!(" accept-loss-after-milliseconds {ms}"),
+        }
     }
 
     /// Whether the nodes speak TLS with the instances: that reconnects.
-    fn draw_tls(&mut self) -> &'static str {
-        self.core.chance.pick::<&str>(&[" tls yes", " tls no", "", ""])
+    fn draw_tls(&mut self) -> String {
+        let value = *self.core.chance.pick(&[Some("yes"), Some("no"), None, None]);
+        value.map(|value| format!(" tls {value}")).unwrap_or_default()
     }
 
     /// How a failover is asked for.

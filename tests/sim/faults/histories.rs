@@ -9,6 +9,7 @@ use crate::redis::{Index, Workload};
 use crate::runner::{History, Run};
 use crate::settings::{GroupSettings, Settings, Workloads};
 use crate::world::Simulation;
+use crate::world::setup::make_spares;
 
 type Outcome = Result<(), String>;
 
@@ -29,6 +30,35 @@ pub(crate) const HISTORIES: &[History] = &[
         name: "restore-while-the-successor-is-down",
         fails_with: Some("the last copy is not overwritten"),
         run: |timing, story| play(group(2), timing, story, restore_without_successor),
+    },
+    History {
+        name: "only-a-joining-replica-confirms",
+        fails_with: Some("confirmed writes survive"),
+        run: |timing, story| {
+            let settings = Settings {
+                confirming: 1,
+                mode: Mode::Inside,
+                sync_ms: 1_000,
+                ..group(1)
+            };
+            play(settings, timing, story, joining_replica_confirms)
+        },
+    },
+    History {
+        name: "primary-restarts-before-its-fence-is-saved",
+        fails_with: Some("confirmed writes survive"),
+        run: |timing, story| {
+            let mut settings = Settings {
+                confirming: 1,
+                mode: Mode::Inside,
+                ..group(1)
+            };
+            settings
+                .workloads
+                .iter_mut()
+                .for_each(|workloads| workloads.saves = false);
+            play(settings, timing, story, restarts_unfenced)
+        },
     },
     History {
         name: "restore-from-two-failovers-ago",
@@ -138,6 +168,44 @@ fn restore_without_successor(world: &mut Simulation) -> Outcome {
     world.start(A1);
     world.wait(15_000)?;
     world.start(A2);
+    Ok(())
+}
+
+/// A joining instance copies from a replica, and maintenance is paused before it is a member. That replica becomes the primary, gets its
+/// last writes confirmed by the joining instance alone, and restarts empty.
+fn joining_replica_confirms(world: &mut Simulation) -> Outcome {
+    const SPARE: Index = 3;
+    make_spares(&mut world.core, 0);
+    world.wait(3_000)?;
+    world.admin_wants("CFG CHANGES RESUME".to_owned());
+    world.wait(9_000)?;
+    let spare = world.core.fleet.servers[SPARE].address;
+    world.admin_wants(format!("CFG REPLICA ADD shard-1 {spare}"));
+    world.wait_until(|world| world.core.fleet.servers[SPARE].follows.is_some())?;
+    world.admin_wants("CFG CHANGES PAUSE".to_owned());
+    world.wait(3_000)?;
+    world.admin_wants("SENTINEL FAILOVER shard-1 COORDINATED TO 10.0.0.2:6379".to_owned());
+    world.wait_for_primary(A1)?;
+    world.wait(2_000)?;
+    world.sever(A1, A0);
+    world.wait(500)?;
+    world.stop(A1);
+    world.core.fleet.start(A1, false, LOAD_MS, world.core.now);
+    world.wait(3_000)?;
+    world.heal();
+    Ok(())
+}
+
+/// `confirming-replicas` is turned on while the nodes cannot reach the primary, which then restarts empty and without its fence.
+fn restarts_unfenced(world: &mut Simulation) -> Outcome {
+    for node in 1..=world.core.net.nodes {
+        world.core.net.cut_from.insert((node, A0));
+    }
+    world.wait(12_000)?;
+    world.stop(A0);
+    world.core.fleet.start(A0, false, LOAD_MS, world.core.now);
+    world.wait(3_000)?;
+    world.heal();
     Ok(())
 }
 

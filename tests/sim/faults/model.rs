@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{Fault, FaultKind};
 use crate::core::START;
 use crate::event::Event;
-use crate::invariants::is_reported;
+use crate::invariants::{Scene as _, is_reported};
 use crate::redis::{Index, Minimum, NOWHERE, Server};
 use crate::settings::Settings;
 use crate::world::{Simulation, group_name};
@@ -57,6 +57,8 @@ pub(crate) struct Budget {
     allowed: u32,
     /// Since when the group has looked whole, and with which setting.
     whole_since: Option<(u64, u32)>,
+    /// Whether `status` has been `OK` with `confirming-replicas` on.
+    was_protected: bool,
     /// When the last accident struck.
     struck_at: u64,
     /// The instance whose role or identity was changed behind the nodes' backs, until that is settled.
@@ -102,13 +104,23 @@ impl Simulation {
         }
         let known = self.budget.whole_since.filter(|(_, known)| *known == setting);
         self.budget.whole_since = self.looks_whole().then_some(known.unwrap_or((now, setting)));
-        if self.has_been_whole() {
+        self.budget.was_protected = setting > 0 && (self.budget.was_protected || self.looks_protected());
+        if self.has_been_whole() && self.budget.was_protected {
             if !self.budget.restarted.is_empty() {
                 self.core.coverage.mark("the budget of restarts is renewed");
             }
             self.budget.restarted.clear();
             self.budget.allowed = setting;
         }
+    }
+
+    /// The model of `confirming-replicas` begins when `status` is first `OK`.
+    fn looks_protected(&self) -> bool {
+        let (stage, state) = (self.stage(), self.core.log.state());
+        self.core.settings.confirming == 0
+            || state
+                .groups()
+                .all(|group| stage.complaint(group).is_some_and(|text| text.is_empty()))
     }
 
     fn has_been_whole(&self) -> bool {

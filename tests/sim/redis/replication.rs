@@ -12,6 +12,8 @@ const RETRY_MS: u64 = 1_000;
 const REPL_TIMEOUT_MS: u64 = 10_000;
 /// The size of a new key in the stream.
 const KEY_BYTES: u64 = 30;
+/// The shortest argument of `DEL` in the replication stream.
+const NAME_BYTES: u64 = 7;
 /// The shortest write in a replication stream: `DEL` with a key of one byte.
 const WRITE_BYTES_MIN: u64 = 20;
 /// What is remembered of a primary's writes.
@@ -62,7 +64,12 @@ impl Fleet {
     /// A client writes; false when it is told to go elsewhere, or waits.
     pub(crate) fn write(&mut self, who: Index, bytes: u64, now: u64) -> bool {
         let workload = self.workload;
-        self.change_keys(who, bytes, now, |keys| workload.apply(keys, bytes))
+        let before = self.content_at((self.servers[who].lineage, self.offset(who, now)));
+        let keys = before.keys.aged(now - before.at);
+        // Unlike a flush, a command that deletes several keys names each of them.
+        let deleted = keys.count().saturating_sub(workload.apply(keys, bytes).count());
+        let length = bytes.max(WRITE_BYTES_MIN) + deleted.saturating_sub(1) * NAME_BYTES;
+        self.change_keys(who, length, now, |keys| workload.apply(keys, bytes))
     }
 
     fn change_keys(&mut self, who: Index, bytes: u64, now: u64, change: impl FnOnce(Keys) -> Keys) -> bool {

@@ -84,7 +84,7 @@ pub(crate) fn make_instances(core: &mut Core) {
 }
 
 /// Instances that belong to no group yet. One of them holds other data.
-fn make_spares(core: &mut Core, ordinal: usize) {
+pub(crate) fn make_spares(core: &mut Core, ordinal: usize) {
     for spare in 0..SPARES {
         let address: Address = format!("10.0.{ordinal}.{}:6379", SPARES_FROM + spare).parse().unwrap();
         let letter = char::from(b'a' + ordinal as u8);

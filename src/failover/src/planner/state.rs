@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cfgserver_model::replies::is_temporary_error;
 use cfgserver_model::{
     Address, DurationMs, Epoch, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Group, GroupConfig, Host,
     InstanceInfo, Instant, Revision, Role, RunId, StartFence, Verdict, VoteKey,
@@ -174,6 +175,13 @@ pub enum OrderFailure {
     Unreachable,
     /// The connection broke, or no reply came in time: the effect is unknown.
     Unknown,
+}
+
+impl OrderFailure {
+    /// Whether the instance has refused the order, and would do so again.
+    pub(super) fn is_lasting_refusal(&self) -> bool {
+        matches!(self, Self::Refused(text) if !is_temporary_error(text))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -510,7 +518,7 @@ impl PlannerState {
             (Order::TakeBack, _) if result.is_ok() => self.paused = self.paused.take().filter(of_another),
             _ => {}
         }
-        let is_final = matches!(result, Ok(_) | Err(OrderFailure::Refused(_)));
+        let is_final = result.as_ref().err().is_none_or(OrderFailure::is_lasting_refusal);
         if let Some(stranded) = &mut self.stranded_clients
             && is_final
             && order.order.sends_clients_away()

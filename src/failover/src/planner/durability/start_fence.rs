@@ -120,3 +120,46 @@ fn follow_rewrites(builder: &PlanBuilder<'_>, address: Address, fence: &mut Star
     fence.rewrites = Some(rewrites);
     is_unchanged
 }
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+    use cfgserver_model::{Instant, RunId};
+
+    use super::*;
+    use crate::planner::testing::scene;
+    use crate::planner::{OrderFailure, PlannerInput, PlannerState};
+
+    #[test]
+    fn a_fence_that_arrives_while_the_instance_loads_is_tried_again() {
+        let (replica, info, now, mut group) = (ADDRESSES[1], healthy_info("b", Role::Replica), Instant(1), group());
+        group.members.insert(replica, member("b"));
+        group.config.confirming_replicas = 1;
+        group.durability = Some(Arc::default());
+        let input = PlannerInput {
+            group: &group,
+            ..scene()
+        };
+        for (error, is_final) in [
+            ("LOADING Redis is loading the dataset in memory", false),
+            ("NOPERM", true),
+        ] {
+            let mut state = PlannerState::new(Instant(0));
+            state.link_opened(replica, Ok(info.clone()), Instant(0));
+            state.observe(&input, now);
+            let action = Action::Order {
+                address: replica,
+                run_id: RunId::new("b"),
+                order: Order::SaveFence(ResumedRole::Disconnected),
+            };
+            state.on_action_started(&input, &action, now);
+            state.on_order_reply(replica, Err(OrderFailure::Refused(error.into())), now);
+            let builder = PlanBuilder::new(&input, &state, now);
+            assert_eq!(
+                was_tried(&builder, &Durability::default(), replica, &info),
+                is_final,
+                "{error}"
+            );
+        }
+    }
+}

@@ -17,7 +17,7 @@ use super::{DurabilityWatch, start_fence};
 use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::sources::recorded_process;
 use crate::planner::state::OrderLinkState;
-use crate::planner::{Action, Order, OrderFailure};
+use crate::planner::{Action, Order};
 
 /// How often the primary is read. Writes pause for this long when its last replica dies.
 const POLL_MS: DurationMs = 1_000;
@@ -341,7 +341,7 @@ pub(super) fn last_result(
     };
     match last.answer.as_ref()? {
         Ok(_) => Some(None),
-        Err(OrderFailure::Refused(_)) => Some(Some(MinimumProblem::Denied)),
+        Err(failure) if failure.is_lasting_refusal() => Some(Some(MinimumProblem::Denied)),
         Err(_) => None,
     }
 }
@@ -356,7 +356,7 @@ mod tests {
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{PlannerInput, PlannerState};
+    use crate::planner::{OrderFailure, PlannerInput, PlannerState};
 
     #[test]
     fn orders_that_fail_in_turn_keep_their_backoff() {
