@@ -88,8 +88,10 @@ pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, 
     let (dry_run, json) = (line.dry_run, line.json);
     let then_watched = match &wanted {
         ChangesAction::Show { .. } => {
-            if dry_run {
-                complain!("cfgserver: --dry-run has no effect without pause, resume or cancel");
+            for (option, is_given) in [("--dry-run", dry_run), ("--reason", line.operator.has_reason())] {
+                if is_given {
+                    complain!("cfgserver: {option} has no effect without pause, resume or cancel");
+                }
             }
             None
         }

@@ -341,6 +341,12 @@ pub(super) struct OperatorArgs {
     reason: Option<String>,
 }
 
+impl OperatorArgs {
+    pub(super) fn has_reason(&self) -> bool {
+        self.reason.is_some()
+    }
+}
+
 fn reason(text: &str) -> Result<String, String> {
     if text.len() > REASON_BYTES_MAX || text.contains(char::is_control) {
         return Err(format!("must be a single line of at most {REASON_BYTES_MAX} bytes"));

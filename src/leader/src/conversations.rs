@@ -49,6 +49,7 @@ use std::time::Duration;
 use cfgserver_model::{Author, RequestedBy};
 use cfgserver_protocol::{PlannedRequest, WriteError, WriteReply};
 pub use context::{FormerClients, InFlightGuard, LeaderContext, LeaderObservations};
+pub use drain::resolve_nodes;
 pub use fence::Fence;
 pub use fleet::apply_fleet;
 pub use former_clients::poll_former_clients;

@@ -30,6 +30,8 @@ mod redis_clusters;
 mod services;
 mod wiring;
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
@@ -87,6 +89,8 @@ struct LeaderState {
     /// The engine's latest status of outstanding planned work.
     planned: Mutex<PlannedStatus>,
     former_clients: Mutex<FormerClients>,
+    /// The addresses of the nodes that are registered by host name, while a host is drained.
+    named_nodes: Mutex<BTreeMap<NodeId, Vec<IpAddr>>>,
     /// Number of in-flight orders.
     orders: AtomicUsize,
 }
@@ -120,6 +124,7 @@ impl LeaderService {
             votes: Mutex::default(),
             planned: Mutex::default(),
             former_clients: Mutex::default(),
+            named_nodes: Mutex::default(),
             orders: AtomicUsize::new(0),
         });
         let (asks, asked) = mpsc::channel(OPERATOR_REQUESTS_MAX);
@@ -127,12 +132,13 @@ impl LeaderService {
         let (drains, drains_asked) =
             LeaderRequestQueue::new("other maintenance operations are being checked: try again");
         let (queries, queries_asked) = LeaderRequestQueue::new("too many concurrent requests for settings: try again");
-        let services: [(&'static str, BoxFuture<'static, ()>); 11] = [
+        let services: [(&'static str, BoxFuture<'static, ()>); 12] = [
             ("permissions", Box::pin(permissions::run(shared.clone()))),
             ("reads", Box::pin(reads::run(shared.clone()))),
             ("redis-clusters", Box::pin(redis_clusters::run(shared.clone()))),
             ("keepers", Box::pin(services::watch_keepers(shared.clone()))),
             ("standing", Box::pin(services::watch_other_clusters(shared.clone()))),
+            ("node-names", Box::pin(services::resolve_nodes(shared.clone()))),
             ("control", Box::pin(serve(shared.clone(), asked))),
             (
                 "fleet-file",

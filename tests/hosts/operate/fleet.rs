@@ -123,6 +123,8 @@ impl Fleet {
             operator::ask(&fleet.nodes[0], &words).filter(Value::is_ok)
         });
         fleet.command(&["changes", "resume"]);
+        let protected = fleet.command(&["user", "protect-local"]);
+        assert!(protected.code == 0, "{}", protected.said());
         wait_for("cfgserver run has a login", FORMED, || {
             supervision::create_user(&fleet.nodes[0])
         });

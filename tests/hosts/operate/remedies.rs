@@ -133,7 +133,7 @@ fn look_after(fleet: &mut Fleet, complaint: &str) {
     for group in &mut fleet.groups {
         let newest = group.members.iter().map(|member| member.release).max();
         for member in &mut group.members {
-            let is_cured = complaint.contains("its upgrade cures that")
+            let is_cured = complaint.contains("cannot load the data of")
                 && complaint.contains(&format!("{} runs ", member.address));
             if is_cured || complaint.contains(&format!("upgrade {} first", member.address)) {
                 member.stop();

@@ -8,6 +8,7 @@ mod hosts;
 mod joined;
 mod keepers;
 mod mishaps;
+mod mistakes;
 mod nodes;
 mod outages;
 mod proxy_files;
@@ -74,6 +75,7 @@ const OF_EVERY_FLEET: &[Step] = &[
     planned("full-memory", 2, refusals::full_memory),
     planned("no-replicas", 2, refusals::no_replicas),
     planned("min-replicas", 3, refusals::min_replicas),
+    planned("forgotten-masterauth", 1, mistakes::forget_masterauth),
     planned("failover", 1, failovers::by_command),
     planned("drain", 3, hosts::drain),
     planned("upgrade", 3, hosts::upgrade),

@@ -363,7 +363,8 @@ impl<'a> GroupIssues<'a> {
     }
 
     fn refusing_orders(&self) -> Option<Finding> {
-        let text = "the nodes are not allowed to run SLAVEOF: failover is impossible".to_owned();
+        let text = "the nodes are not allowed to run SLAVEOF: failover is impossible. Grant +slaveof to their user, or tell them the command's \
+                    name with the group's setting rename-command".to_owned();
         let brief = |number| count_with_verb(number, "group", ["refuses SLAVEOF", "refuse SLAVEOF"]);
         finding("refuses-orders", "group", self.refusing_orders.iter(), text, brief)
     }
@@ -532,7 +533,12 @@ fn without_primary(groups: Vec<&GroupRow>) -> Option<Finding> {
     let text = match groups.as_slice() {
         [row] => {
             let since = row.condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
-            format!("has no primary{}: {}", since.unwrap_or_default(), row.condition.reason)
+            let verb = if since.is_some() { "has had" } else { "has" };
+            format!(
+                "{verb} no primary{}: {}",
+                since.unwrap_or_default(),
+                row.condition.reason
+            )
         }
         _ => format!("have no primary: {SEE_GROUPS}"),
     };

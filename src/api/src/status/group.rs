@@ -113,6 +113,12 @@ pub struct InstanceRow {
     pub version: String,
     /// Why the instance is ineligible for promotion; empty if it is eligible or the primary.
     pub unfit: String,
+    /// A failover would promote this replica now.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_next: bool,
+    /// After a switch to this replica, the primary could not resync until it is upgraded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_newer: bool,
     /// The replica has the group's data despite `unfit`, and a failover would promote it as a last resort.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub last_resort: bool,
@@ -293,6 +299,8 @@ fn instance(
             .get(&address)
             .map(ToString::to_string)
             .unwrap_or_default(),
+        is_next: selection.chosen.as_ref().is_some_and(|(chosen, _)| *chosen == address),
+        is_newer: SetupFault::of_release(group, seen, address).is_some(),
         last_resort: selection
             .ineligible
             .get(&address)

@@ -60,7 +60,10 @@ impl IncidentKind {
             ),
             Self::MissingUsers => (
                 "missing-users",
-                ["has a replica that lacks users", "have replicas that lack users"],
+                [
+                    "has a replica that lacks users or rights",
+                    "have replicas that lack users or rights",
+                ],
             ),
         }
     }
@@ -151,6 +154,13 @@ impl<'a> Incident<'a> {
                 IncidentKind::WouldRefuseWrites,
                 Some(address),
                 format!("of {name} {risk}{remedy}"),
+            );
+        }
+        for (address, fault) in SetupFault::of_rights(group, seen, &setups) {
+            add(
+                IncidentKind::MissingUsers,
+                None,
+                format!("has a replica {address} that {}", fault.describe(name)),
             );
         }
         for why in missing_users(group, sources.sightings) {

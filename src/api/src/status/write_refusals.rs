@@ -75,12 +75,16 @@ pub(super) fn by_code<'a>(groups: &'a [(&GroupName, Vec<String>)]) -> BTreeMap<&
 
 /// Builds one finding for all groups whose primaries reject writes.
 pub(super) fn refusing(groups: &[(&GroupName, Vec<String>)]) -> Option<Finding> {
-    let (_, reasons) = groups.first()?;
+    let (first, reasons) = groups.first()?;
     let text = match groups {
         [_] => format!("refuses writes: {}", reasons.join("; ")),
         _ => {
             let codes: Vec<&str> = by_code(groups).into_keys().collect();
-            format!("refuse writes ({}): cfgserver status GROUP", codes.join(", "))
+            format!(
+                "refuse writes ({}). For example, {first}: {}",
+                codes.join(", "),
+                reasons.join("; ")
+            )
         }
     };
     let names = groups.iter().map(|(name, _)| name);

@@ -149,7 +149,7 @@ impl Failover<'_> {
 
     /// Replaces a primary that seems healthy, without losing writes.
     async fn switch_over(&self, group: &GroupStatus) -> anyhow::Result<u8> {
-        let warnings = self.warn_of_logins(group);
+        let warnings = self.warn_of_rejoining(group);
         if self.options.check {
             self.tell(&format!(
                 "{}: no writes will be lost.",
@@ -233,11 +233,18 @@ impl Failover<'_> {
     }
 
     /// Names the members that could not replicate after the switchover, and returns their number.
-    fn warn_of_logins(&self, group: &GroupStatus) -> usize {
+    fn warn_of_rejoining(&self, group: &GroupStatus) -> usize {
         let faulty = Vec::from_iter(group.problems.iter().filter(|problem| problem.kind == "cannot-rejoin"));
         for problem in &faulty {
             self.nodes
                 .print_error(&format!("Warning: {} {}", problem.what, problem.text));
+        }
+        // That is a usual step of an upgrade, so it needs no confirmation.
+        if let Some(next) = self.target(group).or(best_replica(group)).filter(|row| row.is_newer) {
+            self.nodes.print_error(&format!(
+                "Warning: {} cannot load the data of version {}, so it cannot resync afterwards until you upgrade it.",
+                group.condition.primary, next.version
+            ));
         }
         faulty.len()
     }
@@ -269,8 +276,12 @@ impl Failover<'_> {
     fn report(&self, group: &GroupStatus, done: Option<(&str, DurationMs)>, may_lose: bool) -> u8 {
         if self.options.json {
             let (primary, after_ms) = done.unzip();
+            let planned = self
+                .target(group)
+                .or(best_replica(group))
+                .map(|row| row.address.as_str());
             let document = json!({
-                "group": group.name, "from": group.condition.primary, "to": primary.or(self.to.as_deref()),
+                "group": group.name, "from": group.condition.primary, "to": primary.or(planned),
                 "may-lose-writes": may_lose, "duration-ms": after_ms, "dry-run": self.options.check,
             });
             say(&format!("{document}\n"));
@@ -415,12 +426,20 @@ fn may_keep_its_primary(group: &GroupStatus) -> bool {
     group.confirmed_writes.is_some() && group.condition.health == GroupHealth::NoPrimary
 }
 
+fn best_replica(group: &GroupStatus) -> Option<&InstanceRow> {
+    group.instances.iter().find(|row| row.is_next)
+}
+
 /// Describes the move from the old to the new primary, for messages.
 fn change(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     if target.is_none() && may_keep_its_primary(group) {
         return format!("{} gets the member with the best data as its primary", group.name);
     }
-    let to = target.map_or("the best replica", |row| row.address.as_str());
+    let to = match (target, best_replica(group)) {
+        (Some(row), _) => row.address.clone(),
+        (None, Some(best)) => format!("the best replica, currently {}", best.address),
+        (None, None) => "the best replica".to_owned(),
+    };
     format!("{} moves from {} to {to}", group.name, group.condition.primary)
 }
 

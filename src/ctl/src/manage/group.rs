@@ -356,6 +356,9 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
 /// Returns the mistakes in the configuration of a group's instances. The group is added, so a check that fails is not the command's failure.
 async fn check_instances(change: Change<'_>, request: &[&str]) -> Vec<String> {
     if change.is_dry_run() {
+        change
+            .nodes
+            .print_error("A dry run does not contact the instances, so their configuration is not checked.");
         return Vec::new();
     }
     let why = match change.nodes.query_document(request).await {

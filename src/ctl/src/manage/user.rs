@@ -15,6 +15,7 @@ use cfgserver_client::terminal::say_document;
 use cfgserver_io::random;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::access::{PasswordHash, UserName};
+use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
@@ -36,6 +37,7 @@ Examples:
 
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
+const PROTECT_LOCAL: &str = "protect-local";
 const CLOSES_DEFAULT: &str = "Clients that do not log in will be refused, also on the nodes' own hosts. Continue?";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -189,9 +191,16 @@ async fn users(nodes: &ClusterClient) -> anyhow::Result<Vec<User>> {
 pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let users = users(nodes).await?;
+        // Nodes before 0.7.0 lack the setting, and a user may be denied the command.
+        let setting = nodes.query(&["SENTINEL", "CONFIG", "GET", PROTECT_LOCAL]).await?;
+        let is_protected =
+            setting.is_ok_and(|reply| reply.value(PROTECT_LOCAL).and_then(Reply::as_text) == Some("yes"));
         let login = |user: &User| match (user.enabled, user.password) {
             (false, _) => "disabled".to_owned(),
             (true, true) => "password".to_owned(),
+            (true, false) if is_protected && user.name == "default" => {
+                format!("no password, read-only ({PROTECT_LOCAL})")
+            }
             (true, false) => "no password".to_owned(),
         };
         let columns: [Column<'_, User>; 3] = [
@@ -389,7 +398,7 @@ pub fn protect_local(options: &ProtectLocalOptions, operator: &Operator, nodes: 
     run_command(nodes, async {
         let value = if options.off { "no" } else { "yes" };
         change
-            .send(&["SENTINEL", "CONFIG", "SET", "protect-local", value])
+            .send(&["SENTINEL", "CONFIG", "SET", PROTECT_LOCAL, value])
             .await?;
         let what = if options.off {
             "off protect-local: every account on a node's host is an administrator"

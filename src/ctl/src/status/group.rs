@@ -121,7 +121,13 @@ fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>) -> String {
             lines.push(format!("!  {warning}\n"));
         }
     }
+    if status.condition.health == GroupHealth::Ok && !status.held_back.is_empty() {
+        lines.push(format!("   no automatic failover now: {}\n", status.held_back));
+    }
     lines.extend(status.notes.iter().map(|note| format!("   {note}\n")));
+    if !lines.is_empty() {
+        lines.push("\n".to_owned());
+    }
     lines.concat()
 }
 

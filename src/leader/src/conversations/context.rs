@@ -40,6 +40,10 @@ pub trait LeaderContext: Send + Sync {
     fn is_node_down(&self, _node: NodeId) -> bool {
         false
     }
+    /// Returns the addresses of the nodes that are registered by host name. They are known while a host is drained.
+    fn named_nodes(&self) -> BTreeMap<NodeId, Vec<IpAddr>> {
+        BTreeMap::new()
+    }
     fn state(&self) -> Arc<State>;
     fn sightings(&self) -> &dyn Sightings;
     /// Returns this node's sightings of all instances of a group.
@@ -91,7 +95,7 @@ pub struct LeaderObservations<'a> {
     /// Snapshots of the Redis Clusters that were just queried. For all others, the last cached
     /// snapshot is used.
     pub fresh: BTreeMap<RedisClusterName, Arc<RedisClusterSnapshot>>,
-    /// The addresses of the nodes that are registered by host name, if they were just resolved.
+    /// The addresses of the nodes that are registered by host name.
     pub named_nodes: BTreeMap<NodeId, Vec<IpAddr>>,
 }
 
@@ -104,7 +108,7 @@ impl<'a> LeaderObservations<'a> {
             state,
             now,
             fresh: BTreeMap::new(),
-            named_nodes: BTreeMap::new(),
+            named_nodes: context.named_nodes(),
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) async fn drain(
     loop {
         let (term, state) = checked.next_check()?;
         let settings = settings_around(context, &state, request).await;
-        let named_nodes = named_nodes(context, &state).await;
+        let named_nodes = resolve_nodes(context, &state).await;
         let fresh = fresh_snapshots(context, &state, state.redis_clusters_on_any(&request.hosts).collect()).await;
         let seen = LeaderObservations {
             fresh,
@@ -74,7 +74,7 @@ pub(super) async fn drain(
 }
 
 /// Resolves the nodes that are registered by host name.
-async fn named_nodes(context: &dyn LeaderContext, state: &State) -> BTreeMap<NodeId, Vec<IpAddr>> {
+pub async fn resolve_nodes(context: &dyn LeaderContext, state: &State) -> BTreeMap<NodeId, Vec<IpAddr>> {
     let named = state
         .nodes()
         .iter()

@@ -12,6 +12,7 @@ use cfgserver_model::{
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::State;
+use cfgserver_state::sentinel::warnings;
 
 use crate::conversations::{Fence, LeaderContext, QUERY_TIMEOUT, all};
 
@@ -43,6 +44,7 @@ pub async fn check_setup(
     let mut unread = seen.clone();
     unread.retain(|address, _| !setups.contains_key(address));
     let mut faults = SetupFault::of_access(&group, &unread, &setups);
+    faults.extend(SetupFault::of_rights(&group, &seen, &setups));
     let mut trials = Vec::new();
     for (address, sighting) in seen.iter().filter(|_| rewrites) {
         trials.push(try_rewrite(context, &group, *address, sighting));
@@ -52,7 +54,9 @@ pub async fn check_setup(
     faults.extend(SetupFault::of_trade_offs(&group, &seen));
     let hidden = setups.iter().filter(|(_, setup)| setup.login.is_none());
     faults.extend(hidden.map(|(address, _)| (*address, SetupFault::LoginUnchecked)));
-    WriteReply::document(&SetupFault::describe_all(name, &faults))
+    let mut sentences = SetupFault::describe_all(name, &faults);
+    sentences.extend(warnings(&group, usize::MAX, context.sightings()));
+    WriteReply::document(&sentences)
 }
 
 /// Whether the primary's replicas are members, and every member has answered the first requests of its probe or failed to.

@@ -208,6 +208,11 @@ impl ServerRelease {
         self.can_load_data_of(primary) && !is_older
     }
 
+    /// Whether both are the same product, and differ at most in their patch level.
+    pub fn is_of_series(&self, other: &Self) -> bool {
+        self.product == other.product && self.numbers() == other.numbers()
+    }
+
     /// Formats this release for display next to `other`, omitting the product name if it is the
     /// same.
     pub fn label_next_to(&self, other: &Self) -> String {

@@ -8,7 +8,7 @@ use crate::access::PasswordHash;
 use crate::replies::{ConnectionRefusal, is_temporary_error, setting_value};
 use crate::resp::Reply;
 use crate::text::shell;
-use crate::{Address, Group, GroupName, InstanceUsers, Sighting};
+use crate::{Address, Group, GroupName, InstanceUsers, ServerRelease, Sighting};
 
 /// The last known setup of each member of a group.
 pub type InstanceSetups = BTreeMap<Address, Arc<InstanceSetup>>;
@@ -54,6 +54,13 @@ pub enum SetupFault {
         fault: LoginFault,
         source: Address,
     },
+    /// These users of the primary have fewer rights here.
+    FewerRights(Vec<String>),
+    /// The instance could not load the data of `successor`, which may become the primary.
+    OlderRelease {
+        successor: Address,
+        release: ServerRelease,
+    },
     NoConfigFile,
     /// `CONFIG REWRITE` failed with this error.
     UnwritableConfigFile(String),
@@ -93,6 +100,14 @@ impl InstanceSetup {
         }
     }
 
+    /// Returns the users that have fewer rights here than on `primary`, if both run one release.
+    pub fn users_with_fewer_rights(&self, primary: &Self) -> Vec<String> {
+        let Some((own, wanted)) = self.users.as_ref().zip(primary.users.as_ref()) else {
+            return Vec::new();
+        };
+        own.with_fewer_rights(wanted).map(str::to_owned).collect()
+    }
+
     /// Returns why this instance is known to be unable to log in to `source`.
     fn login_fault_at(&self, source: &Self) -> Option<LoginFault> {
         let login = self.login.as_ref()?;
@@ -102,6 +117,17 @@ impl InstanceSetup {
             None => (source.has_password && login.password.is_none()).then_some(LoginFault::Missing),
         }
     }
+}
+
+/// Returns the replicas that may become the primary.
+fn successors(group: &Group) -> impl Iterator<Item = Address> {
+    let replicas = group.replicas();
+    let successors = replicas.filter(|(_, member)| member.priority != Some(0) && member.quarantine.is_none());
+    successors.map(|(address, _)| *address)
+}
+
+fn release_of(seen: &BTreeMap<Address, Sighting>, address: Address) -> Option<&ServerRelease> {
+    Some(&seen.get(&address)?.last_info.as_ref()?.release)
 }
 
 /// Parses `normal 0 0 0 slave HARD SOFT SECONDS pubsub ...`.
@@ -168,16 +194,37 @@ impl SetupFault {
             address != group.primary && group.members.get(&address).is_some_and(|member| member.joining)
         };
         let setup = setups.get(&address).filter(|_| !is_joining(address))?;
-        let successors = group
-            .replicas()
-            .filter(|(_, member)| member.priority != Some(0) && member.quarantine.is_none());
-        let sources = std::iter::once(group.primary).chain(successors.map(|(successor, _)| *successor));
+        let sources = std::iter::once(group.primary).chain(successors(group));
         for source in sources.filter(|source| *source != address && !is_joining(*source)) {
             if let Some(fault) = setups.get(&source).and_then(|its| setup.login_fault_at(its)) {
                 return Some(Self::Login { fault, source });
             }
         }
         None
+    }
+
+    /// Returns the replicas that may become the primary, but would deny its clients or replicas something.
+    pub fn of_rights(
+        group: &Group,
+        seen: &BTreeMap<Address, Sighting>,
+        setups: &InstanceSetups,
+    ) -> Vec<(Address, Self)> {
+        let fault = |address: Address| {
+            let users = setups
+                .get(&address)?
+                .users_with_fewer_rights(setups.get(&group.primary)?);
+            let is_comparable = release_of(seen, address)?.is_of_series(release_of(seen, group.primary)?);
+            let is_joining = group.members.get(&address)?.joining;
+            (is_comparable && !is_joining && !users.is_empty()).then_some((address, Self::FewerRights(users)))
+        };
+        successors(group).filter_map(fault).collect()
+    }
+
+    /// Returns why the primary could not resync after a switch to `successor`. That is usual during an upgrade.
+    pub fn of_release(group: &Group, seen: &BTreeMap<Address, Sighting>, successor: Address) -> Option<Self> {
+        let release = release_of(seen, successor)?.clone();
+        let is_older = !release_of(seen, group.primary)?.can_load_data_of(&release);
+        is_older.then_some(Self::OlderRelease { successor, release })
     }
 
     /// Classifies the error of a `CONFIG REWRITE`; `None` if it says nothing about the file.
@@ -205,6 +252,8 @@ impl SetupFault {
                 faults.push((*address, Self::NeedsReplica));
             }
         }
+        let is_older = successors(group).find_map(|successor| Self::of_release(group, seen, successor));
+        faults.extend(is_older.map(|fault| (group.primary, fault)));
         faults
     }
 
@@ -239,6 +288,15 @@ impl SetupFault {
                 };
                 format!("cannot log in to {source} as its replica: {why}. {remedy} in its redis.conf {AT_ONCE}")
             }
+            Self::FewerRights(users) => format!(
+                "gives fewer rights than the primary to {}, so commands would be denied after a failover. Compare ACL LIST on both, and \
+                 run the same ACL SETUSER on every instance",
+                users.join(", ")
+            ),
+            Self::OlderRelease { successor, release } => format!(
+                "cannot load the data of {release}, which {successor} runs. After a switch to that replica it cannot resync until you \
+                 upgrade it"
+            ),
             Self::NoConfigFile => {
                 "runs without a configuration file, so a restart undoes a change of its role. Start it as: redis-server /PATH/redis.conf"
                     .to_owned()

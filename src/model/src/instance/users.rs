@@ -10,10 +10,33 @@ use crate::access::PasswordHash;
 /// Stored in place of password hashes for a user that needs no password.
 const NO_PASSWORD: &str = "nopass";
 
-/// The users that can authenticate to a Redis instance, each with its password hashes. `Debug`
-/// shows only their number.
+/// The users that can authenticate to a Redis instance. `Debug` shows only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct InstanceUsers(BTreeMap<String, BTreeSet<String>>);
+pub struct InstanceUsers(BTreeMap<String, User>);
+
+#[derive(Clone, PartialEq, Eq)]
+struct User {
+    /// Password hashes, or [`NO_PASSWORD`].
+    passwords: BTreeSet<String>,
+    /// The rules about commands, keys and channels.
+    rights: BTreeSet<String>,
+}
+
+impl User {
+    /// Whether the rules of `other` permit something that these may deny. Only the text is compared, so two
+    /// spellings of the same rights differ.
+    fn lacks_rights_of(&self, other: &Self) -> bool {
+        let has = |rule: &str| self.rights.contains(rule);
+        let is_granted = |rule: &String| match rule.chars().next() {
+            Some('+') => has(rule) || has("+@all"),
+            Some('~' | '%') => has(rule) || has("~*"),
+            Some('&') => has(rule) || has("&*"),
+            _ => true,
+        };
+        let is_extra_denial = |rule: &String| rule.starts_with('-') && rule != "-@all" && !other.rights.contains(rule);
+        !other.rights.iter().all(is_granted) || self.rights.iter().any(is_extra_denial)
+    }
+}
 
 impl fmt::Debug for InstanceUsers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -34,7 +57,10 @@ impl InstanceUsers {
                 .split(' ')
                 .filter(|rule| rule.starts_with('#') || *rule == NO_PASSWORD);
             let passwords: BTreeSet<String> = passwords.map(str::to_owned).collect();
-            (is_on && !passwords.is_empty()).then(|| (name.to_owned(), passwords))
+            let rights = rules.split(' ').map(|rule| rule.trim_matches(['(', ')']));
+            let rights = rights.filter(|rule| rule.starts_with(['+', '-', '~', '%', '&']));
+            let rights = rights.map(str::to_owned).collect();
+            (is_on && !passwords.is_empty()).then(|| (name.to_owned(), User { passwords, rights }))
         };
         Self(lines.into_iter().filter_map(user).collect_map())
     }
@@ -54,25 +80,33 @@ impl InstanceUsers {
             Some(hash) => hash == password.as_str() || PasswordHash::parse(hash).is_none(),
             None => true,
         };
-        !self.0.get(user).is_some_and(|rules| rules.iter().any(matches))
+        !self.0.get(user).is_some_and(|user| user.passwords.iter().any(matches))
     }
 
     /// Whether the instance serves clients that do not authenticate.
     pub fn allows_unauthenticated(&self) -> bool {
         let default = self.0.get(Self::DEFAULT_USER);
-        default.is_some_and(|passwords| passwords.contains(NO_PASSWORD))
+        default.is_some_and(|user| user.passwords.contains(NO_PASSWORD))
     }
 
     /// Returns the users of `other` that cannot authenticate here with the same passwords.
     pub fn missing_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
-        let may_log_in = |(name, passwords): &(&String, &BTreeSet<String>)| {
-            let own = self.0.get(*name);
+        let may_log_in = |(name, user): &(&String, &User)| {
+            let own = self.0.get(*name).map(|own| &own.passwords);
             // Clients of the default user send `AUTH <password>`, which Redis rejects if that user has no password.
             let takes_any = |own: &BTreeSet<String>| own.contains(NO_PASSWORD) && *name != Self::DEFAULT_USER;
-            own.is_some_and(|own| takes_any(own) || own.is_superset(passwords))
+            own.is_some_and(|own| takes_any(own) || own.is_superset(&user.passwords))
         };
         let lacking = other.0.iter().filter(move |user| !may_log_in(user));
         lacking.map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the users that exist here, but lack rights that they have in `other`. Each release lists the same rights in
+    /// its own way, so the result holds only for instances of one release.
+    pub fn with_fewer_rights<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+        let is_restricted =
+            |(name, user): &(&String, &User)| self.0.get(*name).is_some_and(|own| own.lacks_rights_of(user));
+        other.0.iter().filter(is_restricted).map(|(name, _)| name.as_str())
     }
 }
 
@@ -107,6 +141,28 @@ mod tests {
         assert_eq!(lacks(&["user default on #ee ~* +@all", all[1]]), ["default"]);
         assert_eq!(lacks(&[all[0], "user app on nopass ~* +@all"]), [""; 0]);
         assert_eq!(format!("{primary:?}"), "Logins(2)");
+    }
+
+    #[test]
+    fn a_user_has_fewer_rights_if_a_grant_is_missing_or_a_denial_is_added() {
+        let users = |rules: &str| InstanceUsers::parse([format!("user app on #aa {rules}").as_str()]);
+        for (primary, replica, has_fewer) in [
+            ("~* &* +@all", "~* &* +@all -@write", true),
+            ("~* -@all +get +set", "~* -@all +set +get", false),
+            ("~* -@all +psync +replconf", "~* -@all +psync", true),
+            ("~* +@all", "~shop:* +@all", true),
+            ("~a +@all (~b +get)", "~a +@all", true),
+            ("~* &* +@all", "~* resetchannels +@all", true),
+            ("~shop:* &news -@all +@read", "~* &* +@all", false),
+            ("~* +@all -@dangerous", "~* +@all", false),
+        ] {
+            let (own, other) = (users(replica), users(primary));
+            assert_eq!(
+                own.with_fewer_rights(&other).count() > 0,
+                has_fewer,
+                "{primary} | {replica}"
+            );
+        }
     }
 
     #[test]

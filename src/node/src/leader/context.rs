@@ -45,6 +45,10 @@ impl LeaderContext for LeaderState {
             .any(|peer| peer.id == node && peer.down)
     }
 
+    fn named_nodes(&self) -> BTreeMap<NodeId, Vec<IpAddr>> {
+        lock(&self.named_nodes).clone()
+    }
+
     fn state(&self) -> Arc<State> {
         self.board.state()
     }

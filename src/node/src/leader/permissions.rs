@@ -232,9 +232,13 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
     rounds.reschedule(place, now.plus(pause_ms));
 }
 
-/// Whether a member could not log in to another, or lacks users of the primary.
+/// Whether a member could not log in to another, or lacks users or rights of the primary.
 fn setups_differ(board: &Board, group: &Group) -> bool {
     let setups = board.setups(group);
     let cannot_log_in = |address: &Address| SetupFault::of_login(group, *address, &setups).is_some();
-    group.members.keys().any(cannot_log_in) || !board.lacking_logins(group).is_empty()
+    let lacks_rights = setups.get(&group.primary).is_some_and(|primary| {
+        let mut all = setups.values();
+        all.any(|setup| !setup.users_with_fewer_rights(primary).is_empty())
+    });
+    lacks_rights || group.members.keys().any(cannot_log_in) || !board.lacking_logins(group).is_empty()
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_io::watch;
+use cfgserver_io::{lock, watch};
 use cfgserver_leader::conversations::{self, LeaderContext, OtherClusterSearch};
 use cfgserver_model::Term;
 use cfgserver_protocol::{FleetRequest, PlannedRequest, SettingsQuery, WriteError, WriteReply};
@@ -45,6 +45,26 @@ pub(super) async fn watch_former_clients(shared: Arc<LeaderState>) {
     loop {
         shared.clock.sleep_until_tick(CLIENT_POLL_INTERVAL).await;
         conversations::poll_former_clients(shared.as_ref()).await;
+    }
+}
+
+/// Resolves the nodes' host names when a drain begins, for its last check of the majority. Runs on every node, because
+/// draining the leader's host changes the leader.
+pub(super) async fn resolve_nodes(shared: Arc<LeaderState>) {
+    let mut revision = shared.board.watch_revision();
+    let mut resolved_for = None;
+    loop {
+        let state = shared.board.state();
+        let wanted = state.drains().next().map(|_| state.nodes().clone());
+        if wanted.is_some() && wanted != resolved_for {
+            let addresses = conversations::resolve_nodes(shared.as_ref(), &state).await;
+            *lock(&shared.named_nodes) = addresses;
+        }
+        resolved_for = wanted;
+        drop(state);
+        if revision.changed().await.is_err() {
+            return;
+        }
     }
 }
 

@@ -64,7 +64,7 @@ pub fn missing_users(group: &Group, seen: &dyn Sightings) -> Vec<String> {
     }
     let each = lacking.into_iter().map(|(users, addresses)| {
         let (users, addresses) = (first(&users), first(&addresses));
-        format!("clients could not log in after a failover to {addresses}: users of the primary that it lacks, or knows by other passwords: {users}")
+        format!("clients could not log in after a failover to {addresses}: these users of the primary are missing there, or have other passwords: {users}")
     });
     each.collect()
 }

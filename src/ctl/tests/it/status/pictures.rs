@@ -119,7 +119,7 @@ fn a_group_without_primary_is_the_worst_problem_and_says_why() {
     assert_eq!(worst.what, "group orders-server001");
     assert_eq!(
         worst.text,
-        "has no primary for 12 s: primary 10.1.0.1:6401 is down; automatic failover is off"
+        "has had no primary for 12 s: primary 10.1.0.1:6401 is down; automatic failover is off"
     );
     assert_eq!(status.problems[2].text, "down for 12 s: primary of orders-server001");
     assert_eq!(status.attention[0].name, "orders-server001");
@@ -132,7 +132,7 @@ fn a_group_whose_instances_are_all_down_names_each_with_its_role() {
     fleet.lose_primary("orders-server001", 15_000);
     let text = &fleet.status().problems[0].text;
     assert!(
-        text.starts_with("has no primary for 12 s: primary 10.2.0.1:6401 is down; "),
+        text.starts_with("has had no primary for 12 s: primary 10.2.0.1:6401 is down; "),
         "{text}"
     );
     let reason = fleet.group_status("orders-server002").condition.reason;
@@ -483,7 +483,7 @@ fn a_region_that_is_behind_names_the_replica_that_needs_an_upgrade() {
     Arc::make_mut(replica.last_info.as_mut().unwrap()).primary_link_up = false;
     let problems = fleet.status().problems;
     let behind = problems.iter().find(|problem| problem.kind == "region-behind").unwrap();
-    let cure = "runs Redis 7.0.15, which cannot load the data of 8.8.0: its upgrade cures that";
+    let cure = "runs Redis 7.0.15, which cannot load the data of 8.8.0: upgrade it";
     assert!(behind.text.ends_with(cure), "{behind:?}");
 }
 

@@ -42,6 +42,6 @@ pub fn needs_upgrade(group: &Group, seen: &BTreeMap<Address, Sighting>, address:
 pub fn rdb_incompatibility(its: &ServerRelease, source: &ServerRelease) -> Option<String> {
     (!its.can_load_data_of(source)).then(|| {
         let newer = source.label_next_to(its);
-        format!("runs {its}, which cannot load the data of {newer}: its upgrade cures that")
+        format!("runs {its}, which cannot load the data of {newer}: upgrade it")
     })
 }

@@ -267,6 +267,15 @@ pub(super) const INCIDENTS: &[Incident] = &[
         remedy: |scene| set(scene.replica(), "maxmemory", "0"),
     },
     Incident {
+        name: "user that may not write on the replica",
+        start: |lab| Some(Scene::start(lab, 1, &["user shop on >secret ~* +@all"])),
+        accident: |scene| _ = scene.replica().call(&["ACL", "SETUSER", "shop", "-@write"]),
+        kind: "missing-users",
+        words: &["fewer rights than the primary to shop", "ACL SETUSER"],
+        on_page: "fewer rights than the primary",
+        remedy: |scene| _ = scene.replica().call(&["ACL", "SETUSER", "shop", "+@all"]),
+    },
+    Incident {
         name: "user on the primary only",
         start: |lab| Some(Scene::start(lab, 1, &[])),
         accident: |scene| _ = scene.primary().call(&["ACL", "SETUSER", "shop", "on", ">secret"]),

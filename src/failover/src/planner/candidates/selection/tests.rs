@@ -500,7 +500,7 @@ fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
     let selection = select(&input, &PlannerState::new(NOW), SelectionPurpose::Planned, NOW);
     assert_eq!(
         selection.ineligible[&ADDRESSES[1]].to_string(),
-        "runs Redis 6.2.14, which cannot load the data of 7.0.15: its upgrade cures that"
+        "runs Redis 6.2.14, which cannot load the data of 7.0.15: upgrade it"
     );
 }
 

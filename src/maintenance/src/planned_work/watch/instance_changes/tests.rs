@@ -284,7 +284,7 @@ fn a_copy_that_cannot_begin_says_so_and_keeps_no_host_from_other_groups() {
     });
     assert_eq!(moving.visited(NEW, older), []);
     let why = &moving.watch.outsiders.rows[0].waits[0];
-    assert!(why.contains("its upgrade cures that"), "{why}");
+    assert!(why.contains(": upgrade it"), "{why}");
     let busy = moving.watch.outsiders.busy_hosts(&moving.state, &moving.seen);
     assert_eq!(busy, BusyHosts::new());
 }
