@@ -42,6 +42,7 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.first().map(String::as_str) {
         Some(operate::WORD) => operate::main(&words),
+        Some(operate::bdrp::stand_in::WORD) => operate::bdrp::stand_in::main(&words),
         Some(guides::WORD) => guides::main(&words),
         Some("--faults") => run_faults(&words),
         _ => libtest_mimic::run(&libtest_mimic::Arguments::from_args(), trials::all()).exit_code(),

@@ -4,6 +4,7 @@
 //! what operators and misfortune do: each alone, and each in the middle of each other one (`deck`, `run`). `checks` compare after each round
 //! what clients were told with what is there.
 
+pub(crate) mod bdrp;
 mod checks;
 mod clients;
 mod complaints;

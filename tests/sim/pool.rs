@@ -158,6 +158,7 @@ impl Simulation {
             .map(|runs| (runs.pool.name.clone(), runs.pool.version));
         let report = ProxyReport {
             refused: false,
+            source: None,
             address: format!("10.8.0.{}:22121", proxy + 1),
             kind: "nutcracker".to_owned(),
             state: ProxyState::Runs,

@@ -5,6 +5,7 @@ import os
 import select
 import shutil
 import signal
+import socket
 import subprocess
 import time
 
@@ -15,6 +16,7 @@ from servers.resp import Connection, try_call
 # Two hosts in one region, and one in another one. Each has an instance of every group.
 HOSTS = ["127.0.1.1", "127.0.2.1", "127.0.3.1"]
 POOLS, SERVERS, CLIENTS, ROUNDS = 3, 4, 500, 10
+IDLE_CLIENTS = 10_000
 DOWN_AFTER_MS, TIMEOUT_MS = 1_000, 400
 # Of the writers that are timed: one for each group.
 PAUSE_S, WATCHED_S = 0.004, 2
@@ -69,7 +71,7 @@ class Proxied:
         self.wait_whole()
         plane.apply(self.fleet(), 60)
         self.cli("changes", "resume").wait()
-        self.start_proxy("proxy", self.pools)
+        self.agent = self.start_proxy("proxy", self.pools)
         for group in self.groups:
             group.connect(self.pools[group.pool])
         self.notes = self.workspace.write("clients.txt", "")
@@ -92,8 +94,28 @@ class Proxied:
                hosts, "nutcracker", "-c", "{file}", "-a", "127.0.0.1", "-s", str(self.workspace.port())]
         config = self.workspace.write(f"{name}.toml", f'nodes = {[f"127.0.0.1:{port}" for port in self.nodes]}\nstate-dir = "{name}"\n[proxy]\n'
                                       f'kind = "nutcracker"\ntemplate = "{template}"\nnames = true\nhosts = "{hosts}"\nrun = {run}\n{mapping}')
-        self.workspace.start(f"{name}-agent", [Cfgserver.binary, "agent", "--config", config], signal.SIGTERM)
+        agent = self.workspace.start(f"{name}-agent", [Cfgserver.binary, "agent", "--config", config], signal.SIGTERM)
         wait_until("the proxy serves", 30, lambda: all(try_call(port, "EXISTS", "k") in (0, 1) for port in pools.values()))
+        return agent
+
+    def agent_cpu_for_drain(self) -> int:
+        """Milliseconds of CPU that the agent needs to follow a drain while the proxy has many idle clients."""
+        ports = list(self.pools.values())
+        idle = [socket.create_connection(("127.0.0.1", ports[number % POOLS])) for number in range(IDLE_CLIENTS)]
+        before = self.agent.cpu_s()
+        self.drain()
+        used = self.agent.cpu_s() - before
+        self.undrain()
+        for client in idle:
+            client.close()
+        return round(used * 1_000)
+
+    def drain(self) -> dict[str, int]:
+        return self.command("drain", HOSTS[0], "--for", "1h", "--full-copies", "--reason", "measured")
+
+    def undrain(self) -> None:
+        self.cli("undrain", HOSTS[0]).wait()
+        wait_until("the primaries are back", 60, lambda: all(group.instances[HOSTS[0]].is_primary() for group in self.groups))
 
     def read_through_drains(self, rounds):
         """Drains the hosts in turn under a reader of a read pool. Returns the number of reads, and of errors.
@@ -178,9 +200,8 @@ class Proxied:
 def changes(scene, rounds):
     """Yields names and figures. The end of a drain gives the first host all primaries back."""
     for _ in range(rounds):
-        yield "drain of 12 primaries", scene.command("drain", HOSTS[0], "--for", "1h", "--full-copies", "--reason", "measured")
-        scene.cli("undrain", HOSTS[0]).wait()
-        wait_until("the primaries are back", 60, lambda: all(group.instances[HOSTS[0]].is_primary() for group in scene.groups))
+        yield "drain of 12 primaries", scene.drain()
+        scene.undrain()
     for region in ["nj", "bj"] * -(-rounds // 2):
         yield "switch of the region", scene.command("region", "switch", region)
     for group in scene.groups[:rounds]:
@@ -197,6 +218,7 @@ def measure(planes, given, results):
     found = results[Cfgserver.name]
     with Workspace(KEEP_FOLDER) as workspace:
         scene = Proxied(workspace)
+        found["agent's CPU for a drain with 10,000 idle clients, ms"] = [scene.agent_cpu_for_drain() for _ in range(given.scaled(ROUNDS))]
         for name, figures in changes(scene, given.scaled(ROUNDS)):
             for figure, value in figures.items():
                 found.setdefault(name, {}).setdefault(figure, []).append(value)

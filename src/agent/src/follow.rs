@@ -38,7 +38,7 @@ use session::Session;
 
 use crate::run::Board;
 use crate::state::SavedState;
-use crate::{Config, NeededGroups};
+use crate::{Config, NeededGroups, ProxyKind};
 
 /// Timeout for connecting to a node, and separately for its first reply.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -80,6 +80,8 @@ pub struct GroupTracker {
     /// Whether healthy replicas must be tracked as well as primaries.
     needs_replicas: bool,
     has_read_pools: bool,
+    /// Whether the proxy's file lists the nodes.
+    needs_nodes: bool,
     /// Interval at which all groups are looked up again.
     refresh_ms: u64,
     needed: watch::Receiver<NeededGroups>,
@@ -104,6 +106,10 @@ impl GroupTracker {
             avoided: BTreeMap::new(),
             has_read_pools: !config.pools.reads.is_empty(),
             needs_replicas: config.is_for_bdrp() || config.hook.is_some() || !config.pools.reads.is_empty(),
+            needs_nodes: config
+                .proxy
+                .as_ref()
+                .is_some_and(|proxy| proxy.kind == ProxyKind::Netease),
             refresh_ms: config.pace.refresh_ms,
             needed: board.needed.subscribe(),
             recorder: Recorder::new(saved, board.clone(), clock),

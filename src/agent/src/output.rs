@@ -18,6 +18,8 @@ mod hosts;
 mod liveness;
 mod members;
 mod names;
+mod nodes;
+mod owner_processes;
 mod plan;
 mod pools;
 mod process;

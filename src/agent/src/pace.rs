@@ -96,6 +96,8 @@ impl SettleFilter {
         let shedding_changed = self.settled.shedding != table.shedding;
         self.settled.shedding.clone_from(&table.shedding);
         self.settled.unreadable.clone_from(&table.unreadable);
+        let nodes_changed = self.settled.nodes != table.nodes;
+        self.settled.nodes.clone_from(&table.nodes);
         for (group, route) in &table.routes {
             let held = self.held.get(group);
             let same = held.filter(|held| has_same_addresses(&held.route, route));
@@ -107,7 +109,7 @@ impl SettleFilter {
             self.held.insert(group.clone(), held);
         }
         self.held.retain(|group, _| table.routes.contains_key(group));
-        self.release(now) || members_changed || pools_changed || remote_changed || shedding_changed
+        self.release(now) || members_changed || pools_changed || remote_changed || shedding_changed || nodes_changed
     }
 
     /// Releases the routes that have settled. Returns whether an address changed.

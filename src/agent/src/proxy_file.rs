@@ -15,6 +15,7 @@ mod named;
 mod nested;
 mod pools;
 mod scan;
+mod sentinels;
 mod server;
 mod shape;
 #[cfg(test)]
@@ -28,6 +29,7 @@ pub use error::TemplateError;
 pub use named::{DOMAIN, ServerNames, strip_address_comments};
 pub use nested::sockets_with_mode;
 pub use pools::{FilePool, read_pools};
+pub use sentinels::with_sentinels;
 use serde::{Deserialize, Serialize};
 pub use shape::{RingSpec, RingSpecServer, is_same_ring};
 

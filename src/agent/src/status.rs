@@ -115,7 +115,7 @@ impl AgentStatus {
             Some(_) if !following.complete => faults.push("not all groups have been looked up yet".to_owned()),
             Some(_) => {}
         }
-        if self.groups.is_empty() {
+        if self.groups.is_empty() && self.delivering.output.sentinels.is_empty() {
             faults.push("no group is tracked: no server in the proxy's file can track one".to_owned());
         }
         for (name, group) in &self.groups {

@@ -44,6 +44,9 @@ pub struct RoutingTable {
     /// The replicas of each group that are in another region than this host. Not saved.
     #[serde(skip)]
     pub remote: BTreeMap<String, BTreeSet<Address>>,
+    /// The addresses of the cluster's nodes, if the proxy's file lists them. Not saved.
+    #[serde(skip)]
+    pub nodes: BTreeSet<String>,
     /// ID of the tracked cluster; `None` before the first connection.
     pub cluster: Option<String>,
     /// The addresses of each group, by name.

@@ -13,11 +13,11 @@ use cfgserver_maintenance::rollout::SettingsReport;
 use cfgserver_model::access::LocalKey;
 use cfgserver_model::access::LoggedDenial;
 use cfgserver_model::runtime_settings::RuntimeSettings;
-use cfgserver_model::{AnnounceMode, ClockReading, Instant, Node, NodeId, Revision, Sightings};
+use cfgserver_model::{AnnounceMode, ClockReading, Group, Instant, Node, NodeId, Revision, Sightings};
 use cfgserver_protocol::{NodeStatus, PeerStatus};
 use cfgserver_state::State;
 use cfgserver_state::keepers::KeeperRow;
-use cfgserver_state::proxies::{ObservedProxy, ProxyRow};
+use cfgserver_state::proxies::{ObservedProxy, ProxyRow, Subscribers};
 use cfgserver_state::scripts::PendingScript;
 pub use listener_mode::ListenerMode;
 pub use lists::{GroupListCache, ListBuilder, NoListCache};
@@ -58,6 +58,14 @@ impl View<'_> {
         }
     }
 
+    /// Returns a group as clients are told of it. A primary that was replaced without this node is withheld like an unproven one.
+    pub fn as_announced(&self, group: &Arc<Group>) -> Arc<Group> {
+        if self.node.missed_switch(group).is_some() {
+            return without_address(group);
+        }
+        group.clone()
+    }
+
     pub fn peer(&self, id: NodeId) -> Option<&PeerStatus> {
         self.node.peers.iter().find(|peer| peer.id == id)
     }
@@ -78,6 +86,14 @@ impl View<'_> {
     pub fn electorate_size(&self) -> usize {
         self.state.electorate().count().max(1)
     }
+}
+
+/// Returns a copy of the group for which no reply has a usable primary.
+pub(crate) fn without_address(group: &Group) -> Arc<Group> {
+    Arc::new(Group {
+        unproven: true,
+        ..group.clone()
+    })
 }
 
 /// A node's non-replicated knowledge and its reply caches. The default methods return empty values,
@@ -106,6 +122,11 @@ pub trait LocalKnowledge: Sightings {
     /// The proxies that this node knows.
     fn proxies(&self, _now: Instant) -> Vec<ObservedProxy> {
         Vec::new()
+    }
+
+    /// The subscribed proxies of every node, as a leader last reported them.
+    fn subscribers(&self) -> Subscribers {
+        Subscribers::new()
     }
 
     /// Returns the cluster-wide number of proxies whose agents are unreachable.

@@ -105,6 +105,11 @@ impl<'a> Info<'a> {
         self.0.split('\n').find_map(value)
     }
 
+    /// Returns the name and value of every line.
+    pub fn fields(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.0.lines().filter_map(|line| line.split_once(':'))
+    }
+
     pub fn number(&self, name: &str) -> Option<u64> {
         self.get(name)?.parse().ok()
     }

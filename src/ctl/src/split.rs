@@ -10,6 +10,7 @@ use cfgserver_client::ask::{EXIT_OK, block_on};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_model::Address;
+use cfgserver_model::OrderBy;
 use cfgserver_model::pools::Topology;
 use clap::Args;
 use servers::{SplitServerEntry, more_servers};
@@ -35,7 +36,7 @@ pub struct SplitOptions {
     /// Split only this server
     #[arg(long, value_name = "SERVER")]
     server: Option<String>,
-    /// Empty, running instances for the new groups, assigned round-robin
+    /// Empty, running instances for the new groups, spread over their hosts
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     instances: Vec<Address>,
 }
@@ -95,12 +96,29 @@ fn lines(options: &SplitOptions, servers: &[SplitServerEntry]) -> Result<String,
     Ok(text)
 }
 
-/// Returns the instances of the new group number `place`. They are dealt round-robin, because
-/// adjacent addresses are likely on the same host.
+/// Returns the instances of the new group number `place`. They are dealt round-robin, host by host, so that a group
+/// gets two on one host only if that host has more instances than there are groups.
 fn instances(given: &[Address], place: usize, groups: usize) -> Vec<String> {
     if given.is_empty() {
         return vec!["\"ADDRESS\"".to_owned(); PLACEHOLDER_INSTANCES];
     }
-    let own = given.iter().skip(place).step_by(groups);
+    let mut by_host = given.to_vec();
+    by_host.order_by_key(|address| given.iter().position(|first| first.ip == address.ip));
+    let own = by_host.iter().skip(place).step_by(groups);
     own.map(|address| format!("\"{address}\"")).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_new_group_is_spread_over_the_hosts_in_whichever_order_they_are_given() {
+        for order in [["2:1", "1:1", "2:2", "1:2"], ["2:1", "2:2", "1:1", "1:2"]] {
+            let given = order.map(|end| format!("10.0.0.{end}").parse().unwrap());
+            assert_eq!(instances(&given, 0, 2), ["\"10.0.0.2:1\"", "\"10.0.0.1:1\""]);
+            assert_eq!(instances(&given, 1, 2), ["\"10.0.0.2:2\"", "\"10.0.0.1:2\""]);
+        }
+    }
 }

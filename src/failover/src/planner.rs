@@ -74,6 +74,7 @@ pub use input::PlannerInput;
 pub use manual_failover::{FailoverRefusal, plan_manual_failover, replicas_to_forget};
 pub use order::{Action, ConfigFile, FailoverPlan, Order, ResumedRole};
 use plan_builder::PlanBuilder;
+pub use proven::shows_replaced_primary;
 pub use record_members::in_sync;
 pub use safety::brake::braked_until;
 pub use safety::order_guard::{OrderCheckInput, is_order_still_valid};

@@ -44,7 +44,7 @@ use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::State;
 use cfgserver_state::foreign_sentinels::{ForeignSentinels, SentinelHello};
 use cfgserver_state::keepers::KeeperRegistry;
-use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyRegistry};
+use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyRegistry, Subscribers};
 use cfgserver_state::scripts::PendingScript;
 use lists::CachedLists;
 use tokio::sync::{Notify, broadcast};
@@ -383,6 +383,10 @@ impl LocalKnowledge for Board {
 
     fn proxies(&self, now: Instant) -> Vec<ObservedProxy> {
         lock(&self.known_proxies).list(now)
+    }
+
+    fn subscribers(&self) -> Subscribers {
+        lock(&self.known_proxies).subscribers().clone()
     }
 
     fn silent_proxies(&self, now: Instant) -> usize {

@@ -113,6 +113,11 @@ impl EventHub {
         self.send(&[event], None);
     }
 
+    /// Wakes every subscriber without an event, so that it looks at the node's status.
+    pub fn wake_all(&self) {
+        self.shared.lock().values().for_each(|queue| queue.interrupt());
+    }
+
     /// Publishes events, and the resulting state if it changed.
     fn send(&self, events: &[Event], state: Option<Arc<State>>) {
         let before = self.shared.board.state();
@@ -272,7 +277,7 @@ impl Subscription {
         }
     }
 
-    /// Waits until there is an event whose state is on the board, or the subscription is closed.
+    /// Waits until there is an event whose state is on the board, the subscription is closed, or [`EventHub::wake_all`] is called.
     pub async fn ready(&mut self) {
         poll_fn(|context| self.poll_ready(context)).await;
     }
@@ -280,7 +285,7 @@ impl Subscription {
     /// [`Self::ready`] for a task that polls other sources as well.
     pub fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
         self.queue.register_waiter(context.waker());
-        if self.queue.is_ready(self.shared.board.state().revision()) {
+        if self.queue.take_interrupt() || self.queue.is_ready(self.shared.board.state().revision()) {
             Poll::Ready(())
         } else {
             Poll::Pending

@@ -1,5 +1,7 @@
 //! Publishes this node's status on the board, and events when peers go down or come back.
 
+mod missed_switches;
+
 use std::sync::Arc;
 
 use cfgserver_io::clock::Clock;
@@ -10,6 +12,7 @@ use cfgserver_model::{DurationMs, Event, EventKind, Group, InstanceRef, NodeId};
 use cfgserver_protocol::{NodeStatus, PeerStatus};
 use cfgserver_raft::consensus::RaftHandle;
 use cfgserver_state::State;
+use missed_switches::MissedSwitches;
 use tracing::{info, warn};
 
 use super::config::ReadPolicy;
@@ -45,6 +48,7 @@ impl StatusUpdater {
         let mut leadership = self.handle.leadership();
         let mut revisions = self.board.watch_revision();
         let (mut revision, mut due) = (None, self.clock.now());
+        let mut missed = MissedSwitches::default();
         loop {
             let has_new_state = revision.replace(*revisions.borrow_and_update()) != revision;
             let before = self.board.status();
@@ -53,6 +57,11 @@ impl StatusUpdater {
             let refuses = cut_off && self.policy == ReadPolicy::Contact;
             // A starting node has had no contact yet, so count the time without contact only once it is ready.
             let since = before.out_of_contact.filter(|_| before.ready);
+            if cut_off {
+                missed.look(&self.board.state(), self.board.as_ref(), self.clock.now());
+            } else {
+                missed.note_contact(self.clock.now());
+            }
             let complaints = *lock(&self.board.complaints);
             self.handle.set_problems(complaints);
             let raft = self.handle.status(&self.base);
@@ -62,6 +71,7 @@ impl StatusUpdater {
                 probe_latency: self.probe.latency(),
                 certificates: self.tls.expiry(),
                 cut_off,
+                missed_switches: missed.found.clone(),
                 out_of_contact: refuses.then(|| since.unwrap_or_else(|| self.clock.now())),
                 ..raft
             };
@@ -76,6 +86,10 @@ impl StatusUpdater {
             self.board.set_status(status);
             // Publish after updating the board, so that subscribers see the new status.
             self.publish_peer_changes(&before.peers);
+            if missed.found != before.missed_switches {
+                self.board.lists.invalidate();
+                self.hub.wake_all();
+            }
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,

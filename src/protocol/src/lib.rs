@@ -16,7 +16,7 @@ mod write;
 pub use failover::{FailoverOptions, group_to_be_managed};
 pub use fleet::{ALLOW_REVERT, BESIDE_SENTINELS, Fleet, FleetGroup, FleetRequest, ONLY_SETTINGS};
 pub use joined::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
-pub use node_status::{NodeStatus, PeerStatus, RaftRole};
+pub use node_status::{MissedSwitch, NodeStatus, PeerStatus, RaftRole};
 pub use planned::{
     BalanceRequest, DrainRequest, MembersRequest, MembershipAction, PlannedRequest, SwitchRequest, TakeoverRequest,
 };

@@ -1,10 +1,14 @@
 //! The status of a node, and its view of the others.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use cfgserver_model::access::Users;
 use cfgserver_model::release::Release;
-use cfgserver_model::{CertificateExpiry, DurationMs, Histogram, Instant, MyId, NodeId, NodeWarnings, Term};
+use cfgserver_model::{
+    Address, CertificateExpiry, DurationMs, Group, GroupId, Histogram, Instant, MyId, NodeId, NodeWarnings, Term,
+};
 
 /// A node's role in Raft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,6 +65,8 @@ pub struct NodeStatus {
     pub out_of_contact: Option<Instant>,
     /// Whether the node knows of no leader with a majority, so that its state may be stale.
     pub cut_off: bool,
+    /// The groups that have switched without this node, by its own probes.
+    pub missed_switches: Arc<BTreeMap<GroupId, MissedSwitch>>,
     /// Since when this node has withheld verdicts after a recent stall (`sentinel_tilt`).
     pub stalled_since: Option<Instant>,
     /// Latency of the instances' PING replies since this node started.
@@ -75,7 +81,21 @@ pub struct NodeStatus {
     pub complaints: NodeWarnings,
 }
 
+/// A switch that a node without a leader has inferred from the instances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MissedSwitch {
+    /// The recorded primary, which has been replaced.
+    pub from: Address,
+    pub noticed_at: Instant,
+}
+
 impl NodeStatus {
+    /// Returns the switch away from a group's recorded primary, if this node has missed one.
+    pub fn missed_switch(&self, group: &Group) -> Option<&MissedSwitch> {
+        let missed = self.missed_switches.get(&group.id);
+        missed.filter(|missed| missed.from == group.primary)
+    }
+
     /// Whether this node is the leader and has a majority, without which it can change nothing.
     pub fn leads(&self) -> bool {
         self.role == RaftRole::Leader && self.leader == Some(self.id)

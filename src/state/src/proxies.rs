@@ -11,6 +11,7 @@
 //! still writes to could become the primary of other keys. The agent, messaging and storage are in
 //! other crates.
 
+mod forks;
 mod known;
 mod registry;
 mod report;
@@ -21,6 +22,7 @@ mod routing;
 mod tests;
 
 use cfgserver_model::{DAY_MS, DurationMs};
+pub use forks::{Fork, NodeAbsence, ServerShape, Subscriber, Subscribers};
 pub use known::KnownProxies;
 pub use registry::{AllowlistSupport, ProxyRegistry, ProxyRow, RunningPool, UnroutedRow};
 pub use report::{

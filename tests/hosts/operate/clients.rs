@@ -119,7 +119,8 @@ impl Clients {
         for group in &fleet.groups {
             clients.write(group);
         }
-        for door in fleet.proxies.iter().flat_map(|proxy| proxy.doors(fleet)) {
+        let doors = fleet.proxies.iter().flat_map(|proxy| proxy.doors(fleet));
+        for door in doors.chain(fleet.bdrp.iter().map(|proxy| proxy.door())) {
             let (book, stop) = (Book::default(), clients.crew.stop.clone());
             clients.doors.push((door.clone(), book.clone()));
             clients.crew.join(move || door.write(&book, &stop));

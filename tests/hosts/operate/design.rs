@@ -15,7 +15,7 @@ pub(crate) const ZONES: [(&str, u8, Region); 3] = [
 ];
 /// Nodes and proxies by their numbers: the third node stands in neither region.
 pub(crate) const NODE_ZONES: [&str; 3] = ["a", "c", "d"];
-pub(crate) const PROXY_ZONES: [&str; 2] = ["b", "c"];
+pub(crate) const PROXY_ZONES: [&str; 3] = ["b", "c", "b"];
 /// How many hosts are in the east; those in the west follow.
 const EAST_HOSTS: usize = 4;
 const WEST_HOSTS: usize = 2;

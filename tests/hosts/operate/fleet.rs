@@ -11,8 +11,9 @@ use cfgserver_test_support::certificates::{Authority, write_key};
 use cfgserver_test_support::checkers::writes::ip;
 use cfgserver_test_support::client::Value;
 
+use super::bdrp::SubscribingProxy;
 use super::design::{
-    self, ACCEPT_LOSS, ACCEPT_LOSS_MS, CONFIRMING_REPLICAS, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, ZONES,
+    self, ACCEPT_LOSS, ACCEPT_LOSS_MS, CONFIRMING_REPLICAS, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, SPLIT_POOL, ZONES,
 };
 use super::fleet_file::{FleetFile, PoolSection, quoted};
 use super::joined::Joined;
@@ -69,6 +70,7 @@ pub(crate) struct Fleet {
     pub(crate) shards: Vec<Shards>,
     pub(crate) joined: Joined,
     pub(crate) proxies: Vec<Proxy>,
+    pub(crate) bdrp: Option<SubscribingProxy>,
     pub(crate) programs: Programs,
     pub(crate) file: FleetFile,
     /// Hosts that are cut off from all others, by what has done it.
@@ -92,6 +94,7 @@ impl Fleet {
             shards: Vec::new(),
             joined: Joined::default(),
             proxies: Vec::new(),
+            bdrp: None,
             programs: Programs::given(),
             file: FleetFile::default(),
             cuts: Vec::new(),
@@ -156,6 +159,7 @@ impl Fleet {
             fleet.groups[group].members[primary].call(&["EVAL", FIRST_KEYS, "0"]);
         }
         fleet.proxies = (1..=PROXIES).map(|number| Proxy::start(number, &fleet, seed)).collect();
+        fleet.bdrp = Some(SubscribingProxy::start(&fleet));
         fleet
     }
 
@@ -242,7 +246,9 @@ impl Fleet {
         }
         for (name, distribution) in POOLS {
             let groups = self.groups.iter().filter(|group| group.name.starts_with(name));
-            let servers = groups.map(|group| (group.name.clone(), group.name.clone()));
+            // BDRP follows a server by itself only if its group is called `POOL-SERVER`.
+            let server = |group: &str| group.trim_start_matches(&format!("{SPLIT_POOL}-")).to_owned();
+            let servers = groups.map(|group| (server(&group.name), group.name.clone()));
             let mut pool = PoolSection {
                 servers: servers.collect(),
                 ..PoolSection::default()
@@ -411,6 +417,7 @@ impl Fleet {
     fn all_hosts(&self) -> Vec<&Host> {
         let nodes = self.nodes.iter().map(|node| &node.host);
         let proxies = self.proxies.iter().map(|proxy| &proxy.host);
+        let proxies = proxies.chain(self.bdrp.iter().map(|proxy| &proxy.host));
         let keepers = self.keepers.iter().map(|keeper| &keeper.host);
         nodes.chain(proxies).chain(keepers).chain(&self.hosts).collect()
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cfgserver_test_support::Service;
@@ -39,6 +39,16 @@ const READ_KEYS: u32 = 24;
 /// The address of proxy number `number`.
 pub(crate) fn ip(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, NETWORK, number)
+}
+
+/// The beginning of an agent's configuration.
+pub(super) fn agent_login(fleet: &Fleet, folder: &Path) -> String {
+    let nodes = Vec::from_iter(fleet.nodes.iter().map(|node| node.address().to_string()));
+    format!(
+        "nodes = {nodes:?}\nuser = \"{USER}\"\npassword-file = {:?}\nstate-dir = {:?}\n",
+        operator::folder().join("password"),
+        folder.join("agent"),
+    )
 }
 
 /// A host with an agent, which runs nutcracker.
@@ -107,18 +117,10 @@ impl Proxy {
         };
         println!("{}: {:?}", proxy.host.name, proxy.options);
         fs::write(proxy.file(), proxy.pools(fleet)).unwrap();
-        let nodes: Vec<String> = fleet
-            .nodes
-            .iter()
-            .map(|node| format!("\"{}\"", node.address()))
-            .collect();
         let agent = format!(
-            "nodes = [{}]\nuser = \"{USER}\"\npassword-file = {:?}\n\
-             state-dir = \"{}/agent\"\n[proxy]\nkind = \"nutcracker\"\nnames = true\ntemplate = \"nutcracker.yml\"\n\
+            "{}[proxy]\nkind = \"nutcracker\"\nnames = true\ntemplate = \"nutcracker.yml\"\n\
              run = {:?}\n[pools]\n{READ_POOL}-read = {{ pool = \"{READ_POOL}\", reads = true, or-primary = true }}\n",
-            nodes.join(", "),
-            operator::folder().join("password"),
-            proxy.folder.display(),
+            agent_login(fleet, &proxy.folder),
             proxy_starts::COMMAND,
         );
         fs::write(proxy.folder.join("agent.toml"), agent).unwrap();
@@ -221,17 +223,28 @@ impl Proxy {
 
     /// The pools behind it.
     pub(crate) fn doors(&self, fleet: &Fleet) -> Vec<Door> {
-        let doors = (0..).zip(fleet.file.pools.keys()).map(|(place, pool)| Door {
-            name: format!("{} for {pool}", self.host.name),
-            pool: pool.clone(),
-            address: (self.host.ip, FIRST_PORT + place).into(),
-            password: fleet.password_of(pool),
+        let doors = (0..).zip(fleet.file.pools.keys()).map(|(place, pool)| {
+            Door::new(
+                &self.host,
+                pool,
+                (self.host.ip, FIRST_PORT + place).into(),
+                fleet.password_of(pool),
+            )
         });
         doors.collect()
     }
 }
 
 impl Door {
+    pub(super) fn new(host: &Host, pool: &str, address: SocketAddr, password: Option<String>) -> Self {
+        Self {
+            name: format!("{} for {pool}", host.name),
+            pool: pool.to_owned(),
+            address,
+            password,
+        }
+    }
+
     pub(crate) fn connect(&self) -> std::io::Result<Client> {
         let mut client = Client::reach(self.address, PATIENCE)?;
         if let Some(password) = &self.password {

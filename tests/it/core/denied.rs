@@ -111,7 +111,7 @@ fn changes(effect: &Effect) -> bool {
             Write::Start { .. } => true,
             Write::Explain { .. } | Write::RedisSettings(_) => false,
             Write::Fleet(request) => request.apply,
-            Write::Proxies(request) => !matches!(**request, ProxyRequest::List { .. }),
+            Write::Proxies(request) => !matches!(**request, ProxyRequest::List { .. } | ProxyRequest::Subscribers),
             Write::Keeper(_) => false,
             Write::Planned(request) => match &**request {
                 PlannedRequest::Joined(request) => request.action != JoinedAction::Show,

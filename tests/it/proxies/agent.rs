@@ -7,6 +7,7 @@ mod fake_node;
 mod follow;
 mod hook_and_bdrp;
 mod named_fleet;
+mod netease;
 mod packaged;
 mod pool_options;
 mod pools;

@@ -133,6 +133,7 @@ fn apply_first(state: &State, request: &str) -> Command {
         data: &|_| JoinRequirements::default(),
         samples: &BTreeMap::new(),
         agentless_proxies: &|_| Vec::new(),
+        forks: &|_| BTreeMap::new(),
         ejecting_proxies: &|_| Vec::new(),
         proxies_with_newer_ring: &|_, _| Vec::new(),
         client_lists: &|_| Default::default(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cfgserver_client::replies::{Fields, Info, ReplyError, classify_error, list};
 use cfgserver_model::replies::is_not_ready_error;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, DurationMs, NodeId, Revision};
+use cfgserver_model::{Address, DurationMs, HostPort, NodeId, Revision};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
 use crate::Route;
@@ -25,6 +25,8 @@ pub(super) struct NodeInfo {
     pub(super) ready: bool,
     /// Revision of the replicated state on the node.
     pub(super) revision: Option<Revision>,
+    /// The addresses of all nodes of the cluster; empty before 0.7.0, when a node did not name its own.
+    pub(super) nodes: BTreeSet<String>,
 }
 
 impl NodeInfo {
@@ -41,8 +43,18 @@ impl NodeInfo {
                 .ok_or(ReplyError::NotANode("its INFO has no raft_node_id"))?,
             contact_ms: info.number("raft_contact_ms"),
             revision: info.number("revision"),
+            nodes: node_addresses(&info).unwrap_or_default(),
         })
     }
+}
+
+fn node_addresses(info: &Info<'_>) -> Option<BTreeSet<String>> {
+    let mut addresses = vec![info.get("raft_address")?];
+    for (_, peer) in info.fields().filter(|(name, _)| name.starts_with("raft_peer")) {
+        addresses.push(peer.split(',').find_map(|field| field.strip_prefix("address="))?);
+    }
+    let checked = |address: &str| HostPort::parse_node(address).ok().map(|address| address.to_string());
+    addresses.into_iter().map(checked).collect()
 }
 
 /// Parses a SENTINEL MASTER reply into a route without replicas, which need a separate request.
@@ -270,6 +282,7 @@ mod tests {
             contact_ms: Some(12),
             ready: true,
             revision: Some(77),
+            nodes: BTreeSet::new(),
         };
         assert_eq!(read, expected);
         let without_contact = info.replace("contact_ms:12", "contact_ms:-1");

@@ -170,6 +170,9 @@ impl<'f> Session<'f> {
         let info = self.requests.node_info(NODE_TIMEOUT).await?;
         self.check(&info)?;
         self.follower.recorder.replied(in_contact(&info));
+        if self.follower.needs_nodes && in_contact(&info) {
+            self.follower.recorder.saved.table.nodes.clone_from(&info.nodes);
+        }
         if now >= self.refresh {
             self.refresh = now.plus(self.follower.refresh_ms);
             self.look_up_all();

@@ -78,10 +78,24 @@ pub(super) struct ReadSpread {
 pub(super) struct OutputPlan {
     pub(super) text: String,
     pub(super) moves: Vec<AddressChange>,
-    /// Whether any tracked server has different addresses in the current config.
-    pub(super) differs: bool,
+    /// The primary of each tracked `pool/server`.
+    pub(super) primaries: BTreeMap<String, Address>,
+    /// The tracked servers that have other addresses in the current config.
+    pub(super) differences: BTreeMap<String, ServerDifference>,
     /// Servers that keep their address, because the proxy cannot use the address of their group.
     pub(super) stuck: Vec<UntrackedServer>,
+}
+
+/// How a server in the current config differs from the plan. Only the most urgent difference counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ServerDifference {
+    Primary,
+    /// BDRP reads from an instance that is not known to be in the group, such as one of the other half of a split.
+    ForeignReplica,
+    /// BDRP reads from a member that should not serve reads.
+    UnwantedReplica,
+    /// BDRP reads from fewer replicas than it could, or from the primary too.
+    MissingReplica,
 }
 
 /// Returns `pool/server`, or `pool/address` for an unnamed server.
@@ -280,13 +294,18 @@ pub(super) fn plan(
         text = rendered.without_ejection(&managed);
     }
     let mut moves = Vec::new();
-    let mut differs = false;
+    let (mut primaries, mut differences) = (BTreeMap::new(), BTreeMap::new());
     for (index, placement) in &placements {
         let server = &template.servers()[*index];
         let old = present.get(server);
-        differs |= old.is_none_or(|old| !is_placed(old, placement));
-        let before = old.unwrap_or(server);
+        primaries.insert(full_name(server), placement.primary);
         let group = &groups.groups[index];
+        let is_member = |address: &Address| table.has_member(group, *address);
+        let found = old.map_or(Some(ServerDifference::Primary), |old| {
+            difference(old, placement, is_member)
+        });
+        differences.extend(found.map(|found| (full_name(server), found)));
+        let before = old.unwrap_or(server);
         if let Some(route) = table.routes.get(group)
             && before.primary() != Some(placement.primary)
         {
@@ -302,7 +321,8 @@ pub(super) fn plan(
     Ok(OutputPlan {
         text,
         moves,
-        differs,
+        primaries,
+        differences,
         stuck,
     })
 }
@@ -478,18 +498,28 @@ fn render(
     template.render(placements).map_err(|error| error.to_string())
 }
 
-/// Whether a server in the current config already has the planned addresses. BDRP lists a primary
+/// Compares a server in the current config with the planned addresses. BDRP lists a primary
 /// without replicas as its own replica, which counts as no replicas.
-fn is_placed(server: &ProxyServer, wanted: &ServerAddresses) -> bool {
-    let replicas = wanted.replicas.as_ref().is_none_or(|wanted_replicas| {
-        let all_are_addresses = server.replica_addresses().len() == server.replicas.len();
-        let mut now: BTreeSet<Address> = server.replica_addresses().into_iter().collect();
-        if wanted_replicas.is_empty() {
-            now.remove(&wanted.primary);
-        }
-        all_are_addresses && now == wanted_replicas.iter().copied().collect()
-    });
-    replicas && server.primary() == Some(wanted.primary)
+fn difference(
+    server: &ProxyServer,
+    wanted: &ServerAddresses,
+    is_member: impl Fn(&Address) -> bool,
+) -> Option<ServerDifference> {
+    if server.primary() != Some(wanted.primary) {
+        return Some(ServerDifference::Primary);
+    }
+    let replicas = BTreeSet::from_iter(wanted.replicas.as_ref()?.iter().copied());
+    let has_host_name = server.replica_addresses().len() != server.replicas.len();
+    let mut listed = BTreeSet::from_iter(server.replica_addresses());
+    let reads_from_primary = listed.remove(&wanted.primary);
+    if has_host_name || !listed.difference(&replicas).all(is_member) {
+        return Some(ServerDifference::ForeignReplica);
+    }
+    if !listed.is_subset(&replicas) {
+        return Some(ServerDifference::UnwantedReplica);
+    }
+    let is_complete = listed == replicas && (replicas.is_empty() || !reads_from_primary);
+    (!is_complete).then_some(ServerDifference::MissingReplica)
 }
 
 #[cfg(test)]

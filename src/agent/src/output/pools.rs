@@ -14,6 +14,7 @@ use std::path::Path;
 use cfgserver_model::pools::TopologyServer;
 use cfgserver_model::ring::moved_fraction;
 use cfgserver_model::{Address, CollectMap, Revision};
+use cfgserver_state::proxies::{Fork, ServerShape};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -194,7 +195,7 @@ impl TrackedPools {
                 known.is_none() && !self.has_reads(newest)
             }
         };
-        self.check_parts(newest).map_err(TopologyBlocker::Fault)?;
+        self.check_fork(newest).map_err(TopologyBlocker::Fault)?;
         // Reject a topology that cannot be rendered: once adopted, it would block address changes too.
         let shapes = BTreeMap::from([(pool.to_owned(), newest.ring_spec())]);
         let shaped = source.with_rings(&shapes).map_err(|error| fault(&error))?;
@@ -204,7 +205,6 @@ impl TrackedPools {
                 .is_ok_and(|reshaped| reshaped.text() == file.text())
         };
         let is_same_file = is_same_file && (followed.is_some() || stays());
-        self.check_netease(newest).map_err(TopologyBlocker::Fault)?;
         if !is_same_file {
             if !permitted && !followed.is_some_and(|known| newest.has_moved_since(known)) {
                 return Err(TopologyBlocker::AwaitingPermit);
@@ -248,31 +248,20 @@ impl TrackedPools {
         self.kind == ProxyKind::Bdrp && document.reads.is_some()
     }
 
-    /// Rejects topologies that NetEase's proxy cannot represent: it shards by group name, with
-    /// equal weights.
-    fn check_netease(&self, document: &TrackedTopology) -> Result<(), String> {
-        let mut servers = document.servers.iter();
-        let odd = servers.find(|server| server.weight != 1 || server.name.as_str() != server.group.as_str());
-        match odd.filter(|_| self.kind == ProxyKind::Netease) {
-            None => Ok(()),
-            Some(server) => Err(format!(
-                "NetEase's proxy places keys by group name, all with weight 1, but server {} has group {} and weight {}",
-                server.name, server.group, server.weight
-            )),
-        }
-    }
-
-    /// Rejects `part-of` servers for forks: only stock twemproxy can route one server's keys
-    /// through a second pool.
-    fn check_parts(&self, document: &TrackedTopology) -> Result<(), String> {
-        let part = document.servers.iter().find(|server| server.part_of.is_some());
-        match part.filter(|_| self.kind != ProxyKind::Nutcracker) {
-            None => Ok(()),
-            Some(part) => Err(format!(
-                "server {} shares the keys of another server (part-of), which only twemproxy supports",
-                part.name
-            )),
-        }
+    /// Rejects a topology that a fork cannot represent.
+    fn check_fork(&self, document: &TrackedTopology) -> Result<(), String> {
+        let Some(fork) = Fork::of(self.kind.name()) else {
+            return Ok(());
+        };
+        let obstacle = |server: &TopologyServer| {
+            fork.obstacle(ServerShape {
+                name: server.name.as_str(),
+                group: server.group.as_str(),
+                weight: server.weight,
+                is_part: server.part_of.is_some(),
+            })
+        };
+        document.servers.iter().find_map(obstacle).map_or(Ok(()), Err)
     }
 
     /// Returns the hash rings that override the template's, by pool.
@@ -337,6 +326,11 @@ impl TrackedPools {
                 .to_owned(),
             region => format!("reads go to replicas in region {region}, or to other regions if it has none"),
         })
+    }
+
+    /// Whether the cluster decides which replicas serve the reads of some pool, and paces the restarts for that.
+    pub(super) fn has_read_lists(&self) -> bool {
+        self.saved.pools.values().any(|document| self.has_reads(document))
     }
 
     /// Whether the proxy's process may still have an earlier ring for some pool.

@@ -4,6 +4,7 @@
 //! persisted first; otherwise an agent killed in between would leave the proxy on the old
 //! addresses. The file's content is computed in `plan`.
 
+mod bdrp;
 mod named;
 mod observed;
 mod restart;
@@ -16,6 +17,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bdrp::ReadListRepair;
 use cfgserver_client::pending_file;
 use cfgserver_client::pending_file::{PendingFile, Signature};
 use cfgserver_io::clock::Clock;
@@ -37,6 +39,7 @@ use super::found::{DiscoveredGroups, discovery_candidates};
 use super::hosts::BackgroundResolver;
 use super::liveness::Liveness;
 use super::members::MemberHistory;
+use super::nodes::TrackedNodes;
 use super::plan::{CurrentServers, OutputPlan, ReadSpread, ServerGroups, full_name, plan};
 use super::pools::TrackedPools;
 use super::process::ProxyProcess;
@@ -76,6 +79,8 @@ pub(super) struct ManagedProxy {
     /// The template with the cluster's servers substituted into the tracked pools.
     template: Template,
     pub(super) pools: TrackedPools,
+    nodes: TrackedNodes,
+    read_lists: ReadListRepair,
     hosts: BackgroundResolver,
     /// Servers that switch by host name; `None` if host-name mode is off.
     named: Option<Arc<Mutex<NamedServers>>>,
@@ -173,6 +178,8 @@ impl ManagedProxy {
             source,
             template,
             pools,
+            nodes: TrackedNodes::open(&config.state_dir),
+            read_lists: ReadListRepair::new(&config.pace),
             hosts: BackgroundResolver::start(&commands.tasks),
             named: proxy.names.as_ref().map(|names| Arc::new(Mutex::new(named(names)))),
             process,
@@ -211,7 +218,8 @@ impl ManagedProxy {
 
     pub(super) fn needed(&self) -> NeededGroups {
         let groups = &self.by_name.groups;
-        let needs_members = |index: &&usize| self.named.is_some() || self.by_name.shared.contains(index);
+        let needs_all = self.named.is_some() || self.proxy.kind == ProxyKind::Bdrp;
+        let needs_members = |index: &&usize| needs_all || self.by_name.shared.contains(index);
         let members = groups.keys().filter(needs_members);
         let mut needed = NeededGroups {
             groups: groups.values().cloned().collect(),
@@ -229,7 +237,9 @@ impl ManagedProxy {
         let state = match child {
             Some(child) if child.pid.is_none() => ProxyState::Fails,
             _ if self.service.fault.is_some() => ProxyState::Fails,
-            _ if self.pools.awaits_permit() => ProxyState::Waits,
+            _ if self.pools.awaits_permit() || self.nodes.awaits_permit || self.read_lists.awaits_permit => {
+                ProxyState::Waits
+            }
             _ => ProxyState::Runs,
         };
         let listen = self.template.listen()?;
@@ -277,6 +287,7 @@ impl ManagedProxy {
         let mut status = self.status.clone();
         status.child = self.supervisor.as_ref().map(Supervisor::status);
         status.pools = self.pools.status();
+        status.sentinels = self.nodes.addresses();
         status.unrouted.clone_from(&self.routing.unrouted);
         self.add_names_status(&mut status);
         status.service_fault = self.service.fault.clone().or_else(|| self.liveness.fault());
@@ -368,6 +379,9 @@ impl ManagedProxy {
 
     async fn try_apply(&mut self, table: &RoutingTable) -> Result<ApplyOutcome, String> {
         let holds_names = self.pools.has_replaced_ring();
+        if self.proxy.kind == ProxyKind::Bdrp && !self.is_to_be_started() {
+            self.await_own_switches(table).await;
+        }
         let plan = self.write(table).await?;
         let never_started = self.is_to_be_started();
         if !never_started && !self.running.as_ref().is_some_and(|running| running.restart_pending) {
@@ -411,12 +425,14 @@ impl ManagedProxy {
         let present = self.present()?;
         let plan = self.plan(present.as_ref(), table)?;
         update_untracked(&mut self.status.stuck, &plan.stuck, "server keeps its address");
+        self.note_ejection(present.as_ref());
         self.assign_names(&plan, table);
         let digest = self.digest(&plan.text);
         if self.changes_no_more_than_comments(&digest) {
             // The proxy already runs this config, even if writing the address comments fails.
             self.pools.mark_running();
         }
+        self.read_lists.note_primaries(&plan, self.clock.now());
         let up_to_date = match (&present, self.proxy.kind) {
             (None, _) => false,
             (Some(present), ProxyKind::Nutcracker | ProxyKind::Netease) => {
@@ -427,7 +443,9 @@ impl ManagedProxy {
             // Compare the addresses, and the template that the proxy was started with.
             (Some(_), ProxyKind::Bdrp) => {
                 let same_template = |running: &RunningConfig| running.digest.as_ref() == Some(&digest);
-                !plan.differs && self.running.as_ref().is_none_or(same_template)
+                let may_restart = self.permitted || !self.pools.has_read_lists();
+                let is_outdated = self.read_lists.needs_restart(&plan, may_restart, self.clock.now());
+                !is_outdated && self.running.as_ref().is_none_or(same_template)
             }
         };
         if !up_to_date {
@@ -508,17 +526,6 @@ impl ManagedProxy {
         })
     }
 
-    /// Checks that BDRP has not overwritten the new config. That happens if BDRP handles a failover
-    /// itself between the install and the restart.
-    fn check_not_overwritten(&mut self, table: &RoutingTable) -> Result<(), String> {
-        let present = self.present()?;
-        let plan = self.plan(present.as_ref(), table)?;
-        if plan.differs {
-            return Err("the proxy has overwritten the new file".to_owned());
-        }
-        Ok(())
-    }
-
     fn plan(&self, present: Option<&Template>, table: &RoutingTable) -> Result<OutputPlan, String> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let spread = ReadSpread {
@@ -527,7 +534,9 @@ impl ManagedProxy {
         };
         let groups = self.groups_with_withdrawals(table);
         let planned = plan(&self.template, self.proxy.kind, &groups, present, table, &spread);
-        planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))
+        let mut planned = planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))?;
+        planned.text = self.nodes.apply_to(&planned.text);
+        Ok(planned)
     }
 
     /// *An address moves only with its ring*: withdraws the split servers of pools that cannot load their new ring.

@@ -110,7 +110,7 @@ impl RequestRates {
 fn is_of_another_process(stats: &str, listen: &str) -> bool {
     match (SocketOwner::of(stats), SocketOwner::of(listen)) {
         (Some(SocketOwner::Processes(one)), Some(SocketOwner::Processes(other))) => {
-            !one.iter().any(|pid| other.contains(pid))
+            !one.ids.iter().any(|pid| other.ids.contains(pid))
         }
         (Some(SocketOwner::User(one)), Some(SocketOwner::User(other))) => one != other,
         _ => false,

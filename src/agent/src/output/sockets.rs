@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 use cfgserver_model::Address;
 
+use super::owner_processes::OwnerProcesses;
 use super::tcp_table::{self, address};
 
 /// Counts the listening TCP and Unix sockets of a process. 0 if `/proc` cannot be read.
@@ -110,7 +111,7 @@ fn listening(process: &str, table: &'static str) -> impl Iterator<Item = Listene
         .flatten()
 }
 
-fn sockets(pid: u32) -> BTreeSet<u64> {
+pub(super) fn sockets(pid: u32) -> BTreeSet<u64> {
     let Ok(open) = fs::read_dir(format!("/proc/{pid}/fd")) else {
         return BTreeSet::new();
     };
@@ -125,7 +126,7 @@ fn sockets(pid: u32) -> BTreeSet<u64> {
 /// The owner of the socket on a proxy's `listen` address.
 #[derive(Debug)]
 pub(super) enum SocketOwner {
-    Processes(Vec<u32>),
+    Processes(OwnerProcesses),
     /// Only the UID is known, because the agent may not inspect that user's processes.
     User(String),
 }
@@ -154,7 +155,7 @@ impl SocketOwner {
             processes.is_empty(),
             here.into_iter().find(|socket| !socket.user.is_empty()),
         ) {
-            (false, _) => Some(Self::Processes(processes)),
+            (false, _) => Some(Self::Processes(processes.into())),
             (true, Some(socket)) => Some(Self::User(socket.user)),
             (true, None) => None,
         }
@@ -173,13 +174,15 @@ impl SocketOwner {
             let first = processes.first().map(ToString::to_string).unwrap_or_default();
             with_sockets(&own_listeners(&first, listen), processes.into_iter())
         });
-        found.find(|found| !found.is_empty()).map(Self::Processes)
+        found
+            .find(|found| !found.is_empty())
+            .map(|found| Self::Processes(found.into()))
     }
 
     /// Returns numbers that change when the proxy restarts.
     pub(super) fn identity(&self, listen: &str) -> Vec<u64> {
         match self {
-            Self::Processes(processes) => processes.iter().copied().map(u64::from).collect(),
+            Self::Processes(processes) => processes.ids.iter().copied().map(u64::from).collect(),
             Self::User(_) => own_listeners("self", listen)
                 .iter()
                 .map(|socket| socket.inode)
@@ -191,6 +194,7 @@ impl SocketOwner {
     pub(super) fn has_exited(&self) -> bool {
         match self {
             Self::Processes(processes) => processes
+                .ids
                 .iter()
                 // A process that its parent has not reaped yet still has a folder, but no program.
                 .any(|process| fs::read_link(format!("/proc/{process}/exe")).is_err()),
@@ -202,17 +206,14 @@ impl SocketOwner {
     /// without connections are omitted.
     pub(super) fn connections(&self, to: &BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>> {
         let process = match self {
-            Self::Processes(processes) => processes.first().copied(),
+            Self::Processes(processes) => processes.ids.first().copied(),
             Self::User(_) => None,
         };
         let elsewhere = process.filter(|process| network_of(&process.to_string()) != network_of("self"));
         let mut found = tcp_table::connections_to(to, elsewhere);
         match self {
             _ if found.is_empty() => {}
-            Self::Processes(processes) => {
-                let own: BTreeSet<u64> = processes.iter().flat_map(|process| sockets(*process)).collect();
-                found.retain(|(_, connection)| own.contains(&connection.inode));
-            }
+            Self::Processes(processes) => processes.retain_own(&mut found),
             Self::User(user) => found.retain(|(_, connection)| connection.user == *user),
         }
         let mut open: BTreeMap<Address, BTreeSet<SocketAddr>> = BTreeMap::new();
@@ -234,7 +235,7 @@ fn own_listeners(process: &str, listen: &str) -> Vec<Listener> {
     listeners
 }
 
-fn processes() -> impl Iterator<Item = u32> {
+pub(super) fn processes() -> impl Iterator<Item = u32> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
@@ -285,7 +286,7 @@ mod tests {
         let path = folder.path().join("s").display().to_string();
         assert!(is_listening(&format!("{path} 0666")));
         assert!(
-            matches!(SocketOwner::of(&path), Some(SocketOwner::Processes(own)) if own == [std::process::id()]),
+            matches!(SocketOwner::of(&path), Some(SocketOwner::Processes(own)) if own.ids == [std::process::id()]),
             "a proxy may listen at a path"
         );
         drop(listener);
@@ -317,7 +318,7 @@ mod tests {
         let wanted = BTreeSet::from([Address::new(to.ip(), to.port()).unwrap()]);
         let owner = SocketOwner::of(&to.to_string()).unwrap();
         assert!(
-            matches!(&owner, SocketOwner::Processes(own) if own.contains(&std::process::id())),
+            matches!(&owner, SocketOwner::Processes(own) if own.ids.contains(&std::process::id())),
             "{owner:?}"
         );
         assert!(!owner.has_exited() && owner.connections(&wanted).is_empty());

@@ -47,6 +47,9 @@ pub enum ApplyOutcome {
 pub struct OutputStatus {
     /// The file that the operator maintains.
     pub template: Option<PathBuf>,
+    /// The nodes that the file of NetEase's proxy is generated from.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sentinels: Vec<String>,
     /// The file that the proxy reads.
     pub file: Option<PathBuf>,
     /// When the proxy's config was last written.

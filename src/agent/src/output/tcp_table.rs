@@ -8,14 +8,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use cfgserver_model::Address;
 use rustix::io::retry_on_intr;
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
-
-/// Maximum number of per-port queries. Each query walks all of the host's sockets, so for more
-/// ports one unfiltered query is faster.
-const PORTS_MAX: usize = 4;
 
 // From `linux/netlink.h`, `linux/sock_diag.h` and `linux/inet_diag.h`.
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -24,7 +21,11 @@ const NLM_F_REQUEST_DUMP: u16 = 0x301;
 const IPPROTO_TCP: u8 = 6;
 const ESTABLISHED_OR_SYN_SENT: u32 = 0b110;
 const HEADER_BYTES: usize = 16;
-const REQUEST_BYTES: u32 = 72;
+const INET_DIAG_REQ_BYTECODE: u16 = 1;
+const INET_DIAG_BC_D_GE: u8 = 4;
+const INET_DIAG_BC_D_LE: u8 = 5;
+const FILTER_BYTES: u16 = 20;
+const REQUEST_BYTES: u32 = 72 + FILTER_BYTES as u32;
 /// Maximum size of one netlink reply from the kernel.
 const REPLY_BYTES: usize = 32 * 1024;
 
@@ -54,7 +55,8 @@ impl IpFamily {
 /// namespace is inspected instead of the agent's.
 pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> Vec<(Address, TcpConnectionEntry)> {
     let families = BTreeSet::from_iter(to.iter().map(|address| IpFamily::of(address.ip)));
-    let ports = BTreeSet::from_iter(to.iter().map(|address| address.port));
+    let ports = to.iter().map(|address| address.port);
+    let ports = ports.clone().min().unwrap_or_default()..=ports.max().unwrap_or_default();
     let of_family = |family| match elsewhere {
         Some(process) => read_table(&process.to_string(), family),
         None => ask_kernel(family, &ports).unwrap_or_else(|| read_table("self", family)),
@@ -70,53 +72,58 @@ pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> 
         .collect()
 }
 
-/// Queries netlink for connections to these ports; the result may include others. Returns `None` if
-/// the kernel refuses.
-fn ask_kernel(family: IpFamily, ports: &BTreeSet<u16>) -> Option<Vec<TcpConnectionEntry>> {
+/// Queries netlink for connections to this range of ports, which leaves out those of clients. Returns `None` if the kernel refuses.
+fn ask_kernel(family: IpFamily, ports: &RangeInclusive<u16>) -> Option<Vec<TcpConnectionEntry>> {
     let (kind, protocol) = (SocketType::DGRAM, Some(netlink::SOCK_DIAG));
     let socket = net::socket_with(AddressFamily::NETLINK, kind, SocketFlags::CLOEXEC, protocol).ok()?;
-    let any_port = BTreeSet::from([0]);
     let (mut found, mut buffer) = (Vec::new(), vec![0; REPLY_BYTES]);
-    for port in if ports.len() > PORTS_MAX { &any_port } else { ports } {
-        retry_on_intr(|| net::send(&socket, &question(family, *port), SendFlags::empty())).ok()?;
-        'replies: loop {
-            // No wait is needed: the kernel queues each part of the reply during the preceding `send` or `recv`.
-            let (length, _) = retry_on_intr(|| net::recv(&socket, &mut buffer[..], RecvFlags::DONTWAIT)).ok()?;
-            let mut rest = buffer.get(..length)?;
-            while !rest.is_empty() {
-                let length = usize::try_from(u32::from_ne_bytes(bytes_at(rest, 0)?)).ok()?;
-                let body = rest.get(HEADER_BYTES..length)?;
-                match u16::from_ne_bytes(bytes_at(rest, 4)?) {
-                    SOCK_DIAG_BY_FAMILY => found.push(TcpConnectionEntry::of_reply(family, body)?),
-                    // A kernel without the `tcp_diag` module reports its error in the body of NLMSG_DONE.
-                    NLMSG_DONE if bytes_at(body, 0)? == [0; 4] => break 'replies,
-                    _ => return None,
-                }
-                rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+    retry_on_intr(|| net::send(&socket, &question(family, ports), SendFlags::empty())).ok()?;
+    loop {
+        // No wait is needed: the kernel queues each part of the reply during the preceding `send` or `recv`.
+        let (length, _) = retry_on_intr(|| net::recv(&socket, &mut buffer[..], RecvFlags::DONTWAIT)).ok()?;
+        let mut rest = buffer.get(..length)?;
+        while !rest.is_empty() {
+            let length = usize::try_from(u32::from_ne_bytes(bytes_at(rest, 0)?)).ok()?;
+            let body = rest.get(HEADER_BYTES..length)?;
+            match u16::from_ne_bytes(bytes_at(rest, 4)?) {
+                SOCK_DIAG_BY_FAMILY => found.push(TcpConnectionEntry::of_reply(family, body)?),
+                // A kernel without the `tcp_diag` module reports its error in the body of NLMSG_DONE.
+                NLMSG_DONE if bytes_at(body, 0)? == [0; 4] => return Some(found),
+                _ => return None,
             }
+            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
         }
     }
-    Some(found)
 }
 
-/// Builds the request: an `nlmsghdr` followed by an `inet_diag_req_v2`.
-fn question(family: IpFamily, port: u16) -> Vec<u8> {
+/// Builds the request: an `nlmsghdr`, an `inet_diag_req_v2`, and an attribute with the filter.
+fn question(family: IpFamily, ports: &RangeInclusive<u16>) -> Vec<u8> {
     let family = match family {
         IpFamily::V4 => AddressFamily::INET,
         IpFamily::V6 => AddressFamily::INET6,
     };
-    let parts: [&[u8]; 9] = [
+    let parts: [&[u8]; 11] = [
         &REQUEST_BYTES.to_ne_bytes(),
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
         &NLM_F_REQUEST_DUMP.to_ne_bytes(),
         &[0; 8],
         &[family.as_raw() as u8, IPPROTO_TCP, 0, 0],
         &ESTABLISHED_OR_SYN_SENT.to_ne_bytes(),
-        &[0; 2],
-        &port.to_be_bytes(),
-        &[0; 44],
+        &[0; 48],
+        &FILTER_BYTES.to_ne_bytes(),
+        &INET_DIAG_REQ_BYTECODE.to_ne_bytes(),
+        &comparison(INET_DIAG_BC_D_GE, *ports.start(), 2),
+        &comparison(INET_DIAG_BC_D_LE, *ports.end(), 1),
     ];
     parts.concat()
+}
+
+/// Builds the two `inet_diag_bc_op` that compare the remote port. `left` counts this comparison and those after it: a jump past the
+/// end of the filter rejects the socket.
+fn comparison(code: u8, port: u16, left: u16) -> Vec<u8> {
+    const BYTES: u8 = 8;
+    let reject = left * u16::from(BYTES) + 4;
+    [[code, BYTES], reject.to_ne_bytes(), [0, 0], port.to_ne_bytes()].concat()
 }
 
 fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
@@ -223,9 +230,12 @@ mod tests {
             found.dedup();
             found
         };
-        let asked = ours(ask_kernel(IpFamily::V4, &[1, to.port()].into()).unwrap());
+        let asked = ours(ask_kernel(IpFamily::V4, &(to.port()..=to.port())).unwrap());
         assert_eq!(asked.len(), clients.len());
-        assert_eq!(ours(ask_kernel(IpFamily::V4, &(1..9).collect()).unwrap()), asked);
+        assert_eq!(ours(ask_kernel(IpFamily::V4, &(1..=u16::MAX)).unwrap()), asked);
+        for others in [1..=to.port() - 1, to.port() + 1..=u16::MAX] {
+            assert_eq!(ours(ask_kernel(IpFamily::V4, &others).unwrap()), []);
+        }
         // Read several times, because `/proc` may skip a line if the table changes during a read.
         let read = (0..5).flat_map(|_| read_table("self", IpFamily::V4));
         assert_eq!(ours(read.collect()), asked);

@@ -113,8 +113,13 @@ pub(super) fn list_key(kind: ProxyKind) -> &'static str {
 
 /// Finds the pools and the words of their servers.
 pub(super) fn scan(text: &str, kind: ProxyKind) -> Result<ConfigLayout, TemplateError> {
+    scan_list(text, list_key(kind))
+}
+
+/// Finds the pools and the words of the entries in their lists named `key`.
+pub(super) fn scan_list(text: &str, key: &'static str) -> Result<ConfigLayout, TemplateError> {
     check_size(text.len())?;
-    let mut reader = Reader::new(text, list_key(kind));
+    let mut reader = Reader::new(text, key);
     reader.document()?;
     Ok(reader.found)
 }

@@ -9,7 +9,7 @@ use cfgserver_protocol::RaftRole;
 use cfgserver_state::sentinel::{GroupLines, InfoLayout, InfoText, REDIS_VERSION, SentinelSection, errors};
 
 use crate::commands::{Effect, Session};
-use crate::view::{ListenerMode, View};
+use crate::view::{ListenerMode, View, without_address};
 
 /// The name of an INFO section and the function that writes it.
 type Section = (&'static str, fn(&mut InfoText, &Session, &View<'_>));
@@ -206,7 +206,16 @@ fn sentinel(text: &mut InfoText, session: &Session, view: &View<'_>) {
     };
     let make = || {
         let seen = |group: &Arc<Group>| view.knowledge.sighting(group.id, group.primary);
-        let groups = view.state.groups_by_name().map(|group| (group.as_ref(), seen(group)));
+        // BDRP applies every address that it reads, even over a newer one from its agent, and keeps its own for an omitted group.
+        let may_be_stale = view.node.cut_off && layout == InfoLayout::SentinelAwareProxies;
+        let announced = |group: &Arc<Group>| {
+            if may_be_stale && seen(group).is_some_and(|primary| primary.verdict.is_down()) {
+                return without_address(group);
+            }
+            view.as_announced(group)
+        };
+        let groups = Vec::from_iter(view.state.groups_by_name().map(announced));
+        let groups = groups.iter().map(|group| (group.as_ref(), seen(group)));
         let nodes = view.other_nodes().count() + 1;
         Arc::new(GroupLines::new(groups, nodes, layout, view.naming(listener_mode)))
     };
@@ -246,6 +255,8 @@ fn raft(text: &mut InfoText, _: &Session, view: &View<'_>) {
         view.state.header().cluster.as_ref().map_or("", |cluster| &cluster.0),
     );
     text.line("revision", view.state.revision());
+    let own = view.state.nodes().get(&node.id);
+    text.line("raft_address", own.map_or("", |own| &own.address));
     let initial_defaults = &view.state.header().initial_defaults;
     if !initial_defaults.is_empty() {
         text.line("initial_defaults", initial_defaults);

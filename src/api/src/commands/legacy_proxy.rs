@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{CollectMap, GroupName};
+use cfgserver_model::{CollectMap, GroupName, NodeId};
 use cfgserver_state::State;
 use cfgserver_state::proxies::{ProxyReport, ProxyState};
 use imbl::OrdMap;
 
 use crate::commands::Session;
+use crate::commands::proxies::source_host;
 
 /// Tracks what was last reported about the Sentinel-aware proxy on a connection.
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ struct LegacyReportInputs {
 impl Session {
     /// Returns a report on the Sentinel-aware proxy on this connection; `None` if there is no such
     /// proxy or nothing changed since the last call.
-    pub fn take_legacy_proxy_report(&mut self, state: &State) -> Option<ProxyReport> {
+    pub fn take_legacy_proxy_report(&mut self, state: &State, node: NodeId) -> Option<ProxyReport> {
         if !self.subscribes_as_legacy_proxy() {
             return None;
         }
@@ -50,6 +51,7 @@ impl Session {
         let used: BTreeSet<&PoolName> = groups.flat_map(|group| state.pools_of(group)).collect();
         Some(ProxyReport {
             refused: false,
+            source: source_host(self, state, node),
             address: self.peer().to_owned(),
             kind: kind.to_owned(),
             state: ProxyState::Connected,

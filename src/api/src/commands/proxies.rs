@@ -1,17 +1,19 @@
 //! CFG PROXIES and CFG PROXY: which version of each pool the proxies run, and which of them may restart now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
+use cfgserver_model::NodeId;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{Address, DurationMs};
 use cfgserver_protocol::{Write, WriteReply};
+use cfgserver_state::State;
 use cfgserver_state::proxies::{
-    COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ProxyRegistry, ProxyReport, ProxyRequest, ProxyRouting, ProxyRow,
-    ProxyState, ROUTING_PREFIX, RunningPool, UnroutedRow, char_sign_flag, is_localhost,
+    COOLDOWN_PREFIX, Fork, HANGS_FLAG, NAMED_FLAG, ProxyRegistry, ProxyReport, ProxyRequest, ProxyRouting, ProxyRow,
+    ProxyState, ROUTING_PREFIX, RunningPool, Subscriber, Subscribers, UnroutedRow, char_sign_flag, is_localhost,
 };
 use cfgserver_state::sentinel::errors;
 
@@ -21,12 +23,13 @@ use crate::commands::sentinel_write::{answer, write};
 use crate::commands::{ChangeScope, Effect, LocalAction, Session};
 use crate::view::View;
 
-/// Classifies CFG PROXY: REPORT changes only this node, FORGET goes to the leader, and GROUPS is
+/// Classifies CFG PROXY: REPORT changes only this node, FORGET goes to the leader, and the others are
 /// read-only.
 pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     match args.get(2) {
         Some(verb) if verb.eq_ignore_ascii_case(b"forget") => ChangeScope::Cluster,
         Some(verb) if verb.eq_ignore_ascii_case(b"groups") => ChangeScope::Nothing,
+        Some(verb) if verb.eq_ignore_ascii_case(b"subscribers") => ChangeScope::Nothing,
         _ => ChangeScope::Node,
     }
 }
@@ -46,13 +49,33 @@ fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(Reply::Array(groups?)))
 }
 
-/// Handles CFG PROXY: `FORGET address`, `GROUPS ip:port ...`, or `REPORT address kind
+/// Handles `SUBSCRIBERS`: returns the proxies that are subscribed to a node, or were when it died, as a JSON array.
+fn subscribers(view: &View<'_>, node: &[u8]) -> Result<Effect, Reply> {
+    let node = parse_unsigned(node).ok_or_else(|| errors::subcommand_syntax("CFG", b"PROXY"))?;
+    let remembered = view.knowledge.subscribers().remove(&node).unwrap_or_default();
+    let render = |found: &BTreeSet<Subscriber>| Reply::bulk(serde_json::to_string(found).unwrap_or_default());
+    if view.node.leader.is_none() {
+        return Ok(Effect::Reply(render(&remembered)));
+    }
+    Ok(Effect::Write {
+        write: Write::Proxies(Box::new(ProxyRequest::Subscribers)),
+        render: Box::new(move |result| {
+            let current: Subscribers = match result {
+                Ok(WriteReply::Told(lines)) => serde_json::from_str(&lines.concat()).unwrap_or_default(),
+                _ => Subscribers::new(),
+            };
+            render(current.get(&node).unwrap_or(&remembered))
+        }),
+    })
+}
+
+/// Handles CFG PROXY: `FORGET address`, `GROUPS ip:port ...`, `SUBSCRIBERS node`, or `REPORT address kind
 /// runs|waits|fails [pool version[:ring[:requests]] ...] [ROUTING=json] [EJECTS] [HANGS] [NAMED] [RESTS=ms]
 /// [SIGNED-CHARS|UNSIGNED-CHARS]`.
 ///
 /// The node records a report. An agent that is waiting to restart its proxy gets the leader's
 /// decision as the reply.
-pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+pub(super) fn proxy(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if let [verb, address] = &args[2..]
         && verb.eq_ignore_ascii_case(b"forget")
     {
@@ -69,7 +92,13 @@ pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
     {
         return groups_of(view, instances);
     }
+    if let [verb, node] = &args[2..]
+        && verb.eq_ignore_ascii_case(b"subscribers")
+    {
+        return subscribers(view, node);
+    }
     let (mut report, rest_ms) = parse_report(&args[2..])?;
+    report.source = Fork::of(&report.kind).and_then(|_| source_host(session, &view.state, view.node.id));
     report.address = on_network(report.address, view);
     let noted = LocalAction::Proxy(Box::new(report.clone()), rest_ms);
     if report.state != ProxyState::Waits {
@@ -95,12 +124,19 @@ pub(super) fn note_refusal(session: &Session, view: &View<'_>, args: &[Bytes]) -
     Some(LocalAction::RefusedProxy(on_network(address.to_string(), view)))
 }
 
+/// Returns the host that other nodes see where this node sees `127.0.0.1`. Nodes on loopback addresses share one host, and all
+/// see the same address.
+fn own_host(state: &State, node: NodeId) -> Option<&str> {
+    let host = state.nodes().get(&node)?.host();
+    let is_loopback = host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
+    (!is_loopback).then_some(host)
+}
+
 /// Replaces a loopback host in a proxy's address with this node's IP address. An agent connected to
 /// a node on its own host sees a loopback address, so its proxy would be counted twice once the
 /// agent moves to another node.
 fn on_network(address: String, view: &View<'_>) -> String {
-    let node = view.state.nodes().get(&view.node.id);
-    let host = node.and_then(|node| node.host().parse::<IpAddr>().ok());
+    let host = own_host(&view.state, view.node.id).and_then(|host| host.parse::<IpAddr>().ok());
     let Some((given, port)) = address.rsplit_once(':') else {
         return address;
     };
@@ -110,6 +146,13 @@ fn on_network(address: String, view: &View<'_>) -> String {
         Some(IpAddr::V6(host)) if is_loopback(given) => format!("[{host}]:{port}"),
         _ => address,
     }
+}
+
+/// Returns the host of a client as the other nodes would see it.
+pub(super) fn source_host(session: &Session, state: &State, node: NodeId) -> Option<String> {
+    let ip = session.peer_ip()?.to_canonical();
+    let own = own_host(state, node).filter(|_| is_localhost(ip));
+    Some(own.map_or_else(|| ip.to_string(), str::to_owned))
 }
 
 fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
@@ -181,6 +224,7 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
         requests,
         routing,
         refused: false,
+        source: None,
     };
     Ok((report, rest_ms))
 }

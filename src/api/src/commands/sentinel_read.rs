@@ -56,9 +56,14 @@ pub(super) fn masters(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Re
     let encoded = || {
         let groups: Vec<_> = view.state.groups_by_name().collect();
         let mut out = BytesMut::with_capacity(groups.len() * ENTRY_BYTES);
-        let entries = groups
-            .into_iter()
-            .map(|group| primary_entry(view, listener_mode, group, FieldSelection::NonDefault));
+        let entries = groups.into_iter().map(|group| {
+            primary_entry(
+                view,
+                listener_mode,
+                &view.as_announced(group),
+                FieldSelection::NonDefault,
+            )
+        });
         encode_each(entries, protocol, &mut out);
         out.freeze()
     };
@@ -260,11 +265,15 @@ pub(super) fn known_group(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Re
 /// Resolves a group name for clients. The name of a part that has not been split off yet resolves
 /// to its source group.
 pub(super) fn resolve_group(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>> {
-    group_named(view, name).or_else(|| {
+    let group = group_named(view, name).or_else(|| {
         let name = GroupName::new(name).ok()?;
         let group = Group::clone(view.state.group_before_split(name.as_str())?);
         Some(Arc::new(Group { name, ..group }))
-    })
+    })?;
+    if view.node.missed_switches.is_empty() {
+        return Some(group);
+    }
+    Some(view.as_announced(&group))
 }
 
 fn answering(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Reply> {

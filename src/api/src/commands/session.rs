@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use cfgserver_model::resp::{Protocol, Reply, Request, RequestLimits};
-use cfgserver_model::{Group, GroupName, Instant};
+use cfgserver_model::{Group, GroupId, GroupName, Instant};
+use cfgserver_protocol::MissedSwitch;
 use cfgserver_state::State;
 use cfgserver_state::sentinel::{RenderedEvent, SWITCH_CHANNEL};
 
@@ -217,6 +218,22 @@ impl Session {
         } else {
             Some(Reply::Many(frames))
         }
+    }
+
+    /// Whether this subscriber waits for a `+switch-master` that the node has missed, and so must try another node. A client that
+    /// connected after the node noticed has not got the old address from it, and would only reconnect in a loop.
+    pub fn has_missed_switch(&self, view: &View<'_>) -> bool {
+        let is_missed = |(id, missed): (&GroupId, &MissedSwitch)| {
+            let group = view.state.group(*id).filter(|group| group.primary == missed.from);
+            group
+                .filter(|_| self.connected <= missed.noticed_at)
+                .is_some_and(|group| {
+                    let primary = group.primary_endpoint(view.naming(self.listener_mode));
+                    self.sent_addresses
+                        .concerns(self.filter(), group.name.as_str(), &primary)
+                })
+        };
+        view.node.missed_switches.iter().any(is_missed) && self.hears(SWITCH_CHANNEL)
     }
 
     /// Inspects a request and its pipelined successor; call this before dispatching. The pair

@@ -13,6 +13,7 @@ use cfgserver_client::terminal::say_document;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::text::{format_duration, shell};
 use cfgserver_model::{DurationMs, HostPort, NodeId, OrderBy};
+use cfgserver_state::proxies::{NodeAbsence, Subscriber};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
@@ -201,6 +202,19 @@ fn without(nodes: &ClusterClient, members: &[Member], leaving: &Member) -> anyho
     Ok(others)
 }
 
+/// Names the proxies that are subscribed to a node that is leaving, and what they need. Returns them for the JSON document.
+async fn warn_of_subscribers(nodes: &ClusterClient, node: NodeId) -> BTreeSet<Subscriber> {
+    let words = ["CFG", "PROXY", "SUBSCRIBERS", &node.to_string()];
+    // Nodes before 0.7.0 cannot tell.
+    let Ok(Ok(subscribers)) = nodes.query_document(&words).await else {
+        return BTreeSet::new();
+    };
+    for warning in Subscriber::describe_all(&subscribers, node, NodeAbsence::Removal) {
+        nodes.print_error(&format!("Warning: {warning}"));
+    }
+    subscribers
+}
+
 pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let members = members(nodes).await?;
@@ -250,6 +264,7 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
         let old @ Member { id, address, .. } = named(&members, &options.member)?;
         let others = without(nodes, &members, old)?;
         let change = options.change.begin(operator, &others);
+        let subscribers = warn_of_subscribers(&others, *id).await;
         if !change.confirm(
             &options.confirmation,
             "node remove",
@@ -259,7 +274,7 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
         }
         change.send(&["CFG", "NODE", "REMOVE", &id.to_string()]).await?;
         Ok(change.report(
-            json!({ "id": id, "address": address }),
+            json!({ "id": id, "address": address, "subscribers": subscribers }),
             ["Removed", "remove"],
             &format!("node {id} at {address}"),
         ))
@@ -291,6 +306,7 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
                 other.id, other.address
             )));
         }
+        let subscribers = warn_of_subscribers(&others, old.id).await;
         let state = if old.down { "down" } else { "running" };
         let question = format!("Node {old_id} is {state}. Retire it for good, and replace it?");
         if !change.confirm(&options.confirmation, "node replace", &question)? {
@@ -328,7 +344,7 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
         if !leaves_first && joined.has_joined {
             change.send(&removal).await?;
         }
-        let document = json!({ "replaced": old.id });
+        let document = json!({ "replaced": old.id, "subscribers": subscribers });
         let code = joined.report(
             change,
             document,

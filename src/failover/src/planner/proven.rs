@@ -4,7 +4,9 @@
 //! A former primary that was partitioned during the switch is still a master with the group's data.
 //! So the other members are inspected first: a master that continued its history has replaced it.
 
-use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, Verdict};
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, Sighting, Verdict};
 use cfgserver_state::Command;
 
 use crate::planner::adopt::adopt;
@@ -80,24 +82,35 @@ pub(super) fn successor(builder: &PlanBuilder<'_>, primary: Option<&InstanceInfo
     let mut replicas = builder.group.replicas();
     let is_successor = |(address, member): &(&Address, &Member)| {
         let info = builder.info(**address).filter(|_| builder.sees_up(**address));
-        info.is_some_and(|(info, _)| has_replaced(builder, member, &info, primary))
+        info.is_some_and(|(info, _)| info.keys > 0 && has_replaced(builder.group, member, &info, primary))
     };
     let (address, _) = replicas.find(is_successor)?;
     replicas.all(|other| !is_successor(&other)).then_some(*address)
 }
 
+/// Whether a node's own probes show that another member has been promoted in place of the recorded primary. A node without a
+/// leader has no other evidence of a switch.
+pub fn shows_replaced_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
+    let info = |address: &Address| {
+        let sighting = seen.get(address).filter(|sighting| sighting.verdict == Verdict::Up)?;
+        sighting.last_info.as_deref()
+    };
+    let primary = info(&group.primary);
+    if primary.is_some_and(|primary| primary.primary_link_up && group.upstream_replica(primary).is_some()) {
+        return true;
+    }
+    // A replica that restarts as a master has the ids of a promoted one.
+    let is_promoted = |member: &Member, info| !member.was_restarted(info) && has_replaced(group, member, info, primary);
+    let mut replicas = group.replicas();
+    replicas.any(|(address, member)| info(address).is_some_and(|info| is_promoted(member, info)))
+}
+
 /// Whether a master has replaced the primary and continues its history. A manually detached replica
 /// does not count: it has no replicas, while the primary still has its own.
-fn has_replaced(
-    builder: &PlanBuilder<'_>,
-    member: &Member,
-    info: &InstanceInfo,
-    primary: Option<&InstanceInfo>,
-) -> bool {
-    let has_replicas = |info| is_followed(builder.group, info);
+fn has_replaced(group: &Group, member: &Member, info: &InstanceInfo, primary: Option<&InstanceInfo>) -> bool {
+    let has_replicas = |info| is_followed(group, info);
     // The recorded process can have left a timeline only by promotion, so recorded ids count even if the primary has
     // since restarted under a new one.
-    let group = builder.group;
     let was_primary = info
         .lineage
         .as_ref()
@@ -110,7 +123,7 @@ fn has_replaced(
     let mut own = shown.into_iter().chain(recorded);
     let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_new = !member.promoted && member.quarantine.is_none();
-    let is_master = info.role == Role::Primary && !info.loading && info.keys > 0;
+    let is_master = info.role == Role::Primary && !info.loading;
     is_new
         && is_master
         && own.any(|own| Some(own) == left)

@@ -19,7 +19,7 @@ use cfgserver_model::{
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::keepers::KeeperRegistry;
-use cfgserver_state::proxies::ProxyRegistry;
+use cfgserver_state::proxies::{ProxyRegistry, Subscribers};
 use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
@@ -132,12 +132,16 @@ impl FleetObservations for LeaderObservations<'_> {
         self.fresh.get(name).cloned().or_else(last)
     }
 
-    fn behind(&self, pool: &PoolName, version: Revision) -> Vec<String> {
-        self.registry(|registry| registry.outdated(pool, version))
+    fn behind(&self, pool: &PoolName, version: Revision, ignored: &BTreeSet<String>) -> Vec<String> {
+        self.registry(|registry| registry.outdated(pool, version, ignored, self.now))
+    }
+
+    fn subscribers(&self) -> Subscribers {
+        self.registry(|registry| registry.subscribers(self.now))
     }
 
     fn chars(&self, pool: &PoolName, ignored: &BTreeSet<String>) -> Option<CharSign> {
-        self.registry(|registry| registry.char_sign(pool, ignored))
+        self.registry(|registry| registry.char_sign(pool, ignored, self.now))
     }
 
     fn foreign_sentinel(&self, group: GroupId) -> Option<Address> {

@@ -11,7 +11,7 @@ use cfgserver_model::{
     Address, Author, Group, GroupMode, GroupName, InstanceInfo, RedisClusterName, Revision, Timestamp, ValueChange,
 };
 use cfgserver_protocol::FleetRequest;
-use cfgserver_state::proxies::AllowlistSupport;
+use cfgserver_state::proxies::{AllowlistSupport, Fork};
 use cfgserver_state::{AppliedFile, FleetChange, ObjectKind, State};
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,8 @@ pub struct FleetPlanInput<'a> {
     pub samples: &'a BTreeMap<GroupName, Result<GroupSample, String>>,
     /// The proxies without an agent that may use a pool.
     pub agentless_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
+    /// The address of one proxy of each fork that serves a pool.
+    pub forks: &'a dyn Fn(&PoolName) -> BTreeMap<Fork, String>,
     /// The proxies of a pool that remap keys on their own, by ejecting failed servers.
     pub ejecting_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
     /// The proxies whose ring for a pool is newer than the restored backup, and differs from the

@@ -9,6 +9,7 @@ use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::{closest, shell};
 use cfgserver_model::{CollectMap, GroupName, ValueChange};
 use cfgserver_state::PoolChange;
+use cfgserver_state::proxies::{Fork, ServerShape};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::{RefusalCode, splits};
@@ -80,6 +81,11 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     if config == **present && outrunning.is_empty() && !parts_with_more {
         return;
     }
+    if config.servers != present.servers
+        && let Some(lines) = against_forks(draft, &pool.name, &config)
+    {
+        return draft.refuse(RefusalCode::CannotChange, &[&"pools", &pool.name], lines);
+    }
     let allowed = draft.request.allow_key_moves.contains(&pool.name);
     if !outrunning.is_empty() && !allowed {
         return refuse_older(draft, pool, &outrunning);
@@ -112,6 +118,37 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
         keys,
     });
     put(draft, &pool.name, pool.changed, config);
+}
+
+/// Returns the refusal of servers that a fork among the pool's proxies could not load. During a split, `config` has the new names
+/// with the old groups.
+fn against_forks(draft: &FleetPlanDraft<'_>, pool: &PoolName, config: &PoolConfig) -> Option<Vec<String>> {
+    for (fork, proxy) in (draft.input.forks)(pool) {
+        let shape = |server: &'_ PoolServer| {
+            fork.obstacle(ServerShape {
+                name: server.name.as_str(),
+                group: server.group.as_str(),
+                weight: server.weight,
+                is_part: config.parts.contains_key(&server.name),
+            })
+        };
+        let Some(why) = config.servers.iter().find_map(shape) else {
+            continue;
+        };
+        let is_split = draft.splits.values().any(|split| split.pool == *pool);
+        let advice = match fork {
+            Fork::Netease if is_split => {
+                "A split needs new names for the old groups, so this pool cannot be split. Move its groups to larger instances instead."
+            }
+            Fork::Netease => "Name each server after its group, without a weight.",
+            Fork::Bdrp => "Behind BDRP, only a pool with slot or modula, or names that share a group, can be split.",
+        };
+        return Some(vec![
+            format!("proxy {proxy} could not load pool {pool}: {why}."),
+            advice.to_owned(),
+        ]);
+    }
+    None
 }
 
 /// Refuses a pool whose proxies run a newer ring than the restored backup. Only the file can

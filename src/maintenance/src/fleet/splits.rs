@@ -319,10 +319,19 @@ fn plan_group(
     }
 }
 
-/// Warns if a new half takes settings from its source group that the file does not give it. Later plans would report them as drift, and
-/// `--overwrite` would revert them. `after` is the state with the whole change applied.
+/// Warns if a new half is confined to one host, or takes settings from its source group that the file does not give it: later plans would
+/// report them as drift, and `--overwrite` would revert them. `after` is the state with the whole change applied.
 pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     for (half, split) in draft.change.splits.values().flatten() {
+        if let [first, others @ ..] = split.instances.as_slice()
+            && !others.is_empty()
+            && others.iter().all(|other| other.ip == first.ip)
+        {
+            let host = first.ip;
+            let warning =
+                format!("All instances of {half} are on {host}, so it would not survive the loss of that host.");
+            draft.plan.mind.push(warning);
+        }
         let Some(source) = after.group_named(split.from.as_str()) else {
             continue;
         };
@@ -416,22 +425,23 @@ fn against(
     if let Some(why) = group_wait_reason(group, None, draft.input.wall).filter(|why| *why != WaitReason::FailoverOpen) {
         faults.push(why.to_string());
     }
-    let proxies = |all: Vec<String>| {
-        let is_meant = |proxy: &String| !draft.request.ignore_proxy.contains(proxy);
-        let some: Vec<String> = all.into_iter().filter(is_meant).collect();
+    let first_of = |some: Vec<String>| {
         let more = match some.len() {
             0 | 1 => String::new(),
             count => format!(" and {} more", count - 1),
         };
         some.into_iter().next().map(|first| (first, more))
     };
-    if let Some((first, more)) = proxies((draft.input.agentless_proxies)(&split.pool)) {
+    if let Some((first, more)) = first_of((draft.input.agentless_proxies)(&split.pool)) {
         faults.push(format!(
-            "proxy {first}{more} has no agent, so its ring is unknown: install an agent, or use {}",
-            shell::option("--ignore-proxy", &first)
+            "proxy {first}{more} has no agent that tracks its pools, and would follow the split with its old ring, which loses keys: \
+             install an agent, or stop the proxy. If its node is gone too: cfgserver forget-proxy {}",
+            shell::operand(&first)
         ));
     }
-    if let Some((first, more)) = proxies((draft.input.ejecting_proxies)(&split.pool)) {
+    let mut ejecting = (draft.input.ejecting_proxies)(&split.pool);
+    ejecting.retain(|proxy| !draft.request.ignore_proxy.contains(proxy));
+    if let Some((first, more)) = first_of(ejecting) {
         faults.push(format!(
             "proxy {first}{more} has auto_eject_hosts enabled and sends keys to other servers when one fails: set it to false in the \
              proxy's configuration"

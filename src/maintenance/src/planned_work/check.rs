@@ -13,7 +13,7 @@ use cfgserver_model::{
 };
 use cfgserver_protocol::DrainRequest;
 use cfgserver_redis_cluster::ClusterInput;
-use cfgserver_state::proxies::AGENT_TIMEOUT_MS;
+use cfgserver_state::proxies::{AGENT_TIMEOUT_MS, NodeAbsence, Subscriber};
 use cfgserver_state::{NewDrain, State};
 
 use super::instances::GroupView;
@@ -137,14 +137,20 @@ impl DrainCheck<'_> {
 
     /// Runs the checks that concern the whole cluster instead of one group.
     fn cluster(&mut self, seen: &dyn FleetObservations) {
+        let subscribers = seen.subscribers();
         for host in &self.request.hosts {
+            let nodes = majority::nodes_on(self.state, seen, *host);
+            for (node, proxies) in subscribers.iter().filter(|(node, _)| nodes.contains(node)) {
+                let needs = Subscriber::describe_all(proxies, *node, NodeAbsence::Reboot);
+                self.plan.warnings.extend(needs);
+            }
             if let Some(why) = majority::blocker(self.state, seen, *host, |other| self.is_away(other)) {
                 self.note(DrainBlockerKind::Majority, host, why);
             }
             let mut spares = self.state.redis_clusters().flat_map(|cluster| cluster.spares());
             let has_shards =
                 self.state.redis_clusters_on(*host).next().is_some() || spares.any(|spare| spare.ip == *host);
-            if self.state.groups_on(*host).is_empty() && !majority::runs_node(self.state, seen, *host) && !has_shards {
+            if self.state.groups_on(*host).is_empty() && nodes.is_empty() && !has_shards {
                 self.note(
                     DrainBlockerKind::UnknownHost,
                     host,

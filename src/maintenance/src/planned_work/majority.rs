@@ -13,10 +13,11 @@ fn is_on(seen: &dyn FleetObservations, id: NodeId, node: &Node, is_meant: impl F
     addresses.any(|ip| is_meant(ip.to_canonical()))
 }
 
-/// Whether a node runs on a host.
-pub(super) fn runs_node(state: &State, seen: &dyn FleetObservations, host: IpAddr) -> bool {
-    let mut nodes = state.nodes().iter();
-    nodes.any(|(id, node)| is_on(seen, *id, node, |ip| ip == host))
+/// Returns the nodes that run on a host.
+pub(super) fn nodes_on(state: &State, seen: &dyn FleetObservations, host: IpAddr) -> Vec<NodeId> {
+    let nodes = state.nodes().iter();
+    let here = nodes.filter(|(id, node)| is_on(seen, **id, node, |ip| ip == host));
+    here.map(|(id, _)| *id).collect()
 }
 
 /// Returns why the node on `host` must stay up. `is_away` selects all hosts that may reboot, including this one.
@@ -27,7 +28,7 @@ pub(super) fn blocker(
     is_away: impl Fn(IpAddr) -> bool,
 ) -> Option<String> {
     let is_missing = |id: NodeId, node: &Node| seen.is_node_down(id) || is_on(seen, id, node, &is_away);
-    if state.keeps_majority_without(is_missing) || !runs_node(state, seen, host) {
+    if state.keeps_majority_without(is_missing) || nodes_on(state, seen, host).is_empty() {
         return None;
     }
     let mut causes = Vec::new();

@@ -24,6 +24,7 @@ use cfgserver_model::{
     RedisClusterName, RedisClusterSnapshot, Revision, Sighting,
 };
 use cfgserver_redis_cluster::HostShards;
+use cfgserver_state::proxies::Subscribers;
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use fleet::{GroupedReasons, ReconcilePass, begin_move};
 use given_up::AbortedMoves;
@@ -62,9 +63,14 @@ pub(super) const SILENT: &str =
 /// The leader's observations of instances and proxies, as planned work needs them.
 pub trait FleetObservations {
     fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
-    /// Returns the proxies that run an older version of a pool, or whose version is unknown.
-    fn behind(&self, _pool: &PoolName, _version: Revision) -> Vec<String> {
+    /// Returns the proxies that run an older version of a pool, or whose version is unknown, except those that
+    /// may be and are ignored.
+    fn behind(&self, _pool: &PoolName, _version: Revision, _ignored: &BTreeSet<String>) -> Vec<String> {
         Vec::new()
+    }
+    /// Returns the proxies that are subscribed to each node.
+    fn subscribers(&self) -> Subscribers {
+        Subscribers::new()
     }
     /// Returns the signedness of `char` shared by a pool's proxies, except the ignored ones. `None`
     /// if they differ or one does not report it.

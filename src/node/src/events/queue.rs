@@ -40,6 +40,8 @@ pub(super) struct Queue {
     content: Mutex<EventQueueState>,
     /// Whether events were pushed since the last wake.
     has_new: AtomicBool,
+    /// Whether the subscriber must wake up even without an event.
+    is_interrupted: AtomicBool,
     /// Waker of the subscriber's task.
     waiter: AtomicWaker,
     /// Wakes the subscribers of its thread; `None` when the publisher wakes it directly.
@@ -124,9 +126,19 @@ impl Queue {
             bytes_max,
             content: Mutex::default(),
             has_new: AtomicBool::new(false),
+            is_interrupted: AtomicBool::new(false),
             waiter: AtomicWaker::new(),
             thread_waker,
         }
+    }
+
+    pub(super) fn interrupt(&self) {
+        self.is_interrupted.store(true, Ordering::Release);
+        self.waiter.wake();
+    }
+
+    pub(super) fn take_interrupt(&self) -> bool {
+        self.is_interrupted.swap(false, Ordering::AcqRel)
     }
 
     /// Appends the events that pass the filter, or closes the queue if they do not fit. Does not

@@ -22,6 +22,7 @@ pub(super) fn answer(shared: &LeaderState, request: ProxyRequest) -> Result<Writ
             WriteReply::Accepted
         }
         ProxyRequest::News { node } => WriteReply::document(&registry.take_update(node, &state, now))?,
+        ProxyRequest::Subscribers => WriteReply::document(&registry.subscribers(now))?,
         ProxyRequest::Forget { address } => {
             if !registry.forget(&address, now) {
                 return Err(WriteError::Refused(

@@ -25,7 +25,6 @@ use cfgserver_model::access::DenialReason;
 use cfgserver_model::resp::{ProtocolError, Reply, Request, RequestLimits};
 use cfgserver_model::{GroupName, Instant, Revision};
 use cfgserver_protocol::{Requester, WriteReply};
-use cfgserver_state::State;
 use cfgserver_state::sentinel::{RenderedEvent, errors};
 use futures_util::future::BoxFuture;
 use tracing::{debug, info, trace, warn};
@@ -385,7 +384,7 @@ impl Connection {
         self.listing_outdated |= self.session.take_list_line_changed();
         self.take_effect(effect);
         if subscribes(request) {
-            self.recognise_proxy(&view.state);
+            self.recognise_proxy(view);
         }
     }
 
@@ -599,6 +598,10 @@ impl Connection {
             self.phase = ClientConnectionPhase::Closed;
             return;
         }
+        if self.phase == ClientConnectionPhase::Open && self.session.has_missed_switch(view) {
+            info!(target: "cfgserver::server", client = self.session.peer(), "subscriber closed: this node has missed a switch");
+            self.phase = ClientConnectionPhase::Flushing;
+        }
         if let Some(before) = self.revision_before_reply() {
             self.deliver_up_to(before.min(view.state.revision()), &mut subscription, view);
             if self.has_room() {
@@ -632,11 +635,11 @@ impl Connection {
 
     /// Registers a Sentinel-aware proxy when it subscribes, and warns if it would confuse two of
     /// its group names.
-    fn recognise_proxy(&mut self, state: &State) {
+    fn recognise_proxy(&mut self, view: &View<'_>) {
         if let Some((short, long)) = self.session.take_prefix_collision() {
             self.shared.prefix_warnings.warn(self.session.peer(), &short, &long);
         }
-        if let Some(report) = self.session.take_legacy_proxy_report(state) {
+        if let Some(report) = self.session.take_legacy_proxy_report(&view.state, view.node.id) {
             // Drop the old entry first: it has the same id, so dropping it later would unregister the new one.
             self.proxy = None;
             self.proxy = Some(ConnectedProxy::register(

@@ -4,8 +4,9 @@
 //! agents are unreachable. Such a proxy keeps running with its current addresses, so a node restart
 //! must not make the cluster forget it.
 
+mod subscriptions;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::ring::CharSign;
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{UnroutedReason, UnroutedServer};
 use crate::State;
 use crate::proxies::report::state_word;
-use crate::proxies::{AGENT_TIMEOUT_MS, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate};
+use crate::proxies::{AGENT_TIMEOUT_MS, FORGET_AFTER_MS, Fork, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate};
 
 /// How long a permission to restart lasts. A new leader grants none until those of its predecessor
 /// have expired.
@@ -31,8 +32,6 @@ const PROXIES_PER_RESTART: usize = 10;
 const HANDED_OVER_MS: DurationMs = 75_000;
 /// Maximum number of proxies distributed to all nodes.
 const HANDED_OVER_MAX: usize = 1_000;
-/// The `kind` that agents report for BDRP, the only proxy with a client allowlist.
-const BDRP: &str = "bdrp";
 /// Allowance for message delay: a report relayed by another node must be newer by this much to
 /// replace the known one.
 const DELAY_MS: DurationMs = 1_000;
@@ -50,6 +49,8 @@ pub struct ProxyRegistry {
     forgotten: BTreeMap<String, Instant>,
     /// Per node, the proxies that it must drop from its reports.
     superseded: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The nodes that have sent their lists.
+    reporting: BTreeSet<NodeId>,
 }
 
 /// How well the proxies of a pool can enforce its client allowlist.
@@ -167,14 +168,6 @@ fn newer<'a>(state: &'a State, name: &PoolName, version: Revision) -> Option<&'a
     (version > 0 && version < pool.version).then_some(pool)
 }
 
-/// Returns the host of a Sentinel-aware proxy, whose port changes with each connection.
-fn host_of(address: &str) -> String {
-    match address.parse::<SocketAddr>() {
-        Ok(place) => place.ip().to_canonical().to_string(),
-        Err(_) => address.to_owned(),
-    }
-}
-
 /// Whether a proxy may send requests to one of these pools. A proxy without pools tracks groups by
 /// name, so it may use any.
 fn may_use(report: &ProxyReport, pools: &BTreeSet<&PoolName>) -> bool {
@@ -200,6 +193,7 @@ impl ProxyRegistry {
         self.proxies.retain(|_, known| {
             !(known.lasts_while_listed() && known.node == node) && now.since(known.heard_at) < FORGET_AFTER_MS
         });
+        self.reporting.insert(node);
         self.forgotten.retain(|_, at| now.since(*at) < FORGET_AFTER_MS);
         for proxy in seen {
             self.take_one(node, proxy, state, now);
@@ -289,12 +283,17 @@ impl ProxyRegistry {
         ProxyUpdate {
             silent: silent.take(HANDED_OVER_MAX).map(row).collect(),
             superseded: self.superseded.remove(&node).unwrap_or_default(),
+            subscribers: self.subscribers(now),
         }
     }
 
     /// Removes a proxy that an operator declares gone for good. Returns whether it was known. Its
-    /// next report registers it again.
+    /// next report registers it again. A subscriber of a node that no longer reports is named by its host.
     pub fn forget(&mut self, address: &str, now: Instant) -> bool {
+        let before = self.proxies.len();
+        self.proxies
+            .retain(|_, known| !(known.is_sentinel_aware() && known.is_gone(now) && known.host() == address));
+        let was_subscriber = self.proxies.len() < before;
         let is_known = self
             .proxies
             .get(address)
@@ -307,7 +306,7 @@ impl ProxyRegistry {
                 .or_default()
                 .insert(address.to_owned());
         }
-        is_known
+        is_known || was_subscriber
     }
 
     /// Returns the proxies of these pools whose agents are unreachable or may not report, and for how long. They
@@ -400,27 +399,24 @@ impl ProxyRegistry {
     pub fn restarting(&self, pools: &BTreeSet<&PoolName>, other_ports: &BTreeSet<&PoolName>) -> u64 {
         let uses = |known: &RegisteredProxy| {
             let restarts = known.report.restarts() && may_use(&known.report, pools);
-            let has_agent = known.report.state != ProxyState::Connected;
-            restarts || has_agent && !other_ports.is_empty() && may_use(&known.report, other_ports)
+            restarts || known.report.named && !other_ports.is_empty() && may_use(&known.report, other_ports)
         };
         self.addresses(uses).count() as u64
     }
 
-    /// Returns the proxies that run a pool version before `version`, and the Sentinel-aware proxies
-    /// that may use the pool, whose rings are unknown.
-    pub fn outdated(&self, pool: &PoolName, version: Revision) -> Vec<String> {
+    /// Returns the proxies that run a pool version before `version`, or an unknown ring. `ignored` does not apply to the forks:
+    /// they follow a cutover by themselves, whichever ring they have.
+    pub fn outdated(
+        &self,
+        pool: &PoolName,
+        version: Revision,
+        ignored: &BTreeSet<String>,
+        now: Instant,
+    ) -> Vec<String> {
         let is_behind = |known: &RegisteredProxy| known.report.pools.get(pool).is_some_and(|runs| *runs < version);
-        let behind = self.addresses(|known| !known.is_sentinel_aware() && is_behind(known));
-        behind.chain(self.without_agent(pool)).collect()
-    }
-
-    /// Returns the hosts of Sentinel-aware proxies that use a pool, or may: one that names no pool
-    /// tracks groups by name. Ports are omitted because they change with each connection.
-    pub fn without_agent(&self, pool: &PoolName) -> Vec<String> {
-        let pool = BTreeSet::from([pool]);
-        let old = self.addresses(|known| known.is_sentinel_aware() && may_use(&known.report, &pool));
-        let hosts: BTreeSet<String> = old.map(|address| host_of(&address)).collect();
-        hosts.into_iter().collect()
+        let is_ignored = |known: &RegisteredProxy| known.fork().is_none() && ignored.contains(&known.report.address);
+        let behind = self.addresses(|known| !known.is_sentinel_aware() && is_behind(known) && !is_ignored(known));
+        behind.chain(self.without_agent(pool, now)).collect()
     }
 
     /// Returns the proxies that are [ahead of the restored pool](ProxyReport::is_ahead_of_backup) and do not
@@ -438,13 +434,12 @@ impl ProxyRegistry {
     }
 
     /// Returns the signedness of `char` on all proxies of a pool; `None` if they differ or one is
-    /// unknown. `ignored` lists proxies that an operator vouches for, by address, or by host if
-    /// Sentinel-aware.
-    pub fn char_sign(&self, pool: &PoolName, ignored: &BTreeSet<String>) -> Option<CharSign> {
-        let pool = BTreeSet::from([pool]);
+    /// unknown. `ignored` lists the addresses of proxies that an operator vouches for.
+    pub fn char_sign(&self, pool: &PoolName, ignored: &BTreeSet<String>, now: Instant) -> Option<CharSign> {
+        let (pool, matched) = (BTreeSet::from([pool]), self.subscriptions_of_agents(now));
         let is_ignored = |known: &RegisteredProxy| {
             let address = &known.report.address;
-            ignored.contains(address) || known.is_sentinel_aware() && ignored.contains(&host_of(address))
+            ignored.contains(address) || matched.contains(address.as_str())
         };
         let uses = |known: &&RegisteredProxy| may_use(&known.report, &pool) && !is_ignored(known);
         let known = self.proxies.values().filter(uses);
@@ -465,7 +460,7 @@ impl ProxyRegistry {
         let mut lists = AllowlistSupport::default();
         let with_agents = self.proxies.iter().filter(|(_, known)| !known.is_sentinel_aware());
         for (address, known) in with_agents.filter(|(_, known)| known.report.pools.contains_key(pool)) {
-            if known.report.kind != BDRP {
+            if known.fork() != Some(Fork::Bdrp) {
                 lists.unenforced.insert(address.clone());
                 continue;
             }
@@ -476,29 +471,26 @@ impl ProxyRegistry {
         lists
     }
 
-    pub fn has_sentinel_aware_proxies(&self) -> bool {
-        self.proxies.values().any(RegisteredProxy::is_sentinel_aware)
-    }
-
     /// Lists all proxies. `None` if the registry belongs to another term.
     pub fn list_in(&self, term: Term, state: &State, now: Instant) -> Option<Vec<ProxyRow>> {
         (self.term == term).then(|| self.list(None, state, now))
     }
 
-    /// Lists all proxies, or those of one pool.
+    /// Lists all proxies, or those of one pool. A subscriber with an agent has only the agent's row.
     pub fn list(&self, pool: Option<&PoolName>, state: &State, now: Instant) -> Vec<ProxyRow> {
         let wanted = |known: &&RegisteredProxy| pool.is_none_or(|pool| known.report.pools.contains_key(pool));
+        let matched = self.subscriptions_of_agents(now);
         self.proxies
             .values()
             .filter(wanted)
-            .filter(|known| !known.is_gone(now))
+            .filter(|known| !known.is_gone(now) && !matched.contains(known.report.address.as_str()))
             .map(|known| known.row(state, now))
             .collect()
     }
 }
 
 impl RegisteredProxy {
-    /// Whether the proxy has no agent and tracks its groups itself.
+    /// Whether this entry is a subscription, and not an agent's report.
     fn is_sentinel_aware(&self) -> bool {
         self.report.state == ProxyState::Connected
     }

@@ -9,7 +9,7 @@ use cfgserver_model::ring::CharSign;
 use cfgserver_model::{DurationMs, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
-use super::ProxyRouting;
+use super::{Fork, ProxyRouting, Subscribers};
 use crate::State;
 use crate::proxies::ring_id;
 
@@ -50,6 +50,9 @@ pub struct ProxyReport {
     /// The agent may not report, so only its address is known, and whether the proxy picks up a switch is not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refused: bool,
+    /// The host from which a fork or its agent connects, if `address` may have another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
 }
 
 /// The state in listings of a proxy whose agent may not report.
@@ -108,13 +111,14 @@ impl ProxyReport {
             requests: BTreeMap::new(),
             routing: ProxyRouting::default(),
             refused: true,
+            source: None,
         }
     }
 
     /// Whether the agent must restart the proxy for a new primary, which closes all client
     /// connections.
     pub fn restarts(&self) -> bool {
-        self.state != ProxyState::Connected && !self.named
+        self.state != ProxyState::Connected && !self.named && Fork::of(&self.kind).is_none()
     }
 
     /// Whether two reports are equal apart from request rates, which change constantly.
@@ -200,6 +204,9 @@ pub struct ProxyUpdate {
     pub silent: Vec<ObservedProxy>,
     /// Proxies that now report to another node, or that an operator has removed.
     pub superseded: BTreeSet<String>,
+    /// The subscribers of the nodes that have reported to this leader.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub subscribers: Subscribers,
 }
 
 /// A node's request to the leader about proxies.
@@ -218,6 +225,8 @@ pub enum ProxyRequest {
     Forget { address: String },
     /// Requests permission for an agent to restart its proxy now.
     Restart(ProxyReport),
+    /// `CFG PROXY SUBSCRIBERS`
+    Subscribers,
     /// `CFG PROXIES`
     List {
         /// Restricts the list to the proxies of this pool.
@@ -231,6 +240,7 @@ impl ProxyRequest {
         match self {
             Self::Seen { .. } | Self::Restart(_) | Self::List { .. } => 3,
             Self::News { .. } | Self::Forget { .. } => 4,
+            Self::Subscribers => 10,
         }
     }
 }

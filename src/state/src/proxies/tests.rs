@@ -75,6 +75,7 @@ fn fail_over(state: &mut State) -> Revision {
 fn report(number: usize, state: ProxyState, version: Revision) -> ProxyReport {
     ProxyReport {
         refused: false,
+        source: None,
         address: format!("10.1.9.{number}:22121"),
         kind: "nutcracker".to_owned(),
         state,
@@ -361,6 +362,7 @@ fn a_restarted_node_remembers_the_proxies_of_all_nodes() {
         ..seen(report(2, ProxyState::Runs, 4), AGENT_TIMEOUT_MS)
     };
     let news = || ProxyUpdate {
+        subscribers: Subscribers::new(),
         silent: vec![silent.clone()],
         ..ProxyUpdate::default()
     };
@@ -475,17 +477,98 @@ fn the_processors_of_the_proxies_are_known_if_all_say_the_same() {
         chars,
         ..report(number, ProxyState::Runs, 1)
     };
-    let ignored = BTreeSet::from(["10.1.9.2:22121".to_owned(), "10.1.9.3".to_owned()]);
-    let chars =
-        |registry: &ProxyRegistry| [&BTreeSet::new(), &ignored].map(|ignored| registry.char_sign(&pool(), ignored));
+    let ignored = BTreeSet::from(["10.1.9.2:22121".to_owned()]);
+    let chars = |registry: &ProxyRegistry| {
+        [&BTreeSet::new(), &ignored].map(|ignored| registry.char_sign(&pool(), ignored, now))
+    };
     assert_eq!(chars(registry), [None; 2]);
     let signed = Some(CharSign::Signed);
     registry.merge(1, vec![seen(with(0, signed), 0), seen(with(1, signed), 0)], &state, now);
     assert_eq!(chars(registry), [signed; 2]);
     registry.merge(1, vec![seen(with(2, Some(CharSign::Unsigned)), 0)], &state, now);
     assert_eq!(chars(registry), [None, signed]);
-    registry.merge(1, vec![seen(report(3, ProxyState::Connected, 0), 0)], &state, now);
-    assert_eq!(chars(registry), [None, signed]);
     registry.merge(1, vec![seen(with(4, None), 0)], &state, now);
     assert_eq!(chars(registry), [None; 2]);
+}
+
+/// A report of a fork on host `10.1.9.1`, or with `Connected` its subscription.
+fn of_fork(fork: Fork, port: u16, state: ProxyState, version: Option<Revision>) -> ObservedProxy {
+    let report = ProxyReport {
+        address: format!("10.1.9.1:{port}"),
+        kind: fork.word().to_owned(),
+        pools: version.map(|version| (pool(), version)).into_iter().collect(),
+        ..report(1, state, 0)
+    };
+    seen(report, 0)
+}
+
+#[test]
+fn a_subscription_belongs_to_an_agent_of_its_kind_on_its_host() {
+    use Fork::{Bdrp, Netease};
+    use ProxyState::{Connected, Runs};
+    let bdrp = |port| of_fork(Bdrp, port, Connected, None);
+    let netease = |port, version| of_fork(Netease, port, Connected, version);
+    let agent = |fork, version| of_fork(fork, 22_121, Runs, version);
+    let mut on_another_address = agent(Bdrp, Some(1));
+    on_another_address.report.address = "10.7.0.1:22121".to_owned();
+    on_another_address.report.source = Some("10.1.9.1".to_owned());
+    for (case, proxies, rows, blocks_splits) in [
+        ("alone", vec![bdrp(1)], 1, true),
+        ("with its agent", vec![bdrp(1), agent(Bdrp, Some(1))], 1, false),
+        ("on another address", vec![bdrp(1), on_another_address], 1, false),
+        ("the agent tracks no pool", vec![bdrp(1), agent(Bdrp, None)], 1, true),
+        (
+            "one agent for two",
+            vec![bdrp(1), bdrp(2), agent(Bdrp, Some(1))],
+            3,
+            true,
+        ),
+        ("another kind", vec![bdrp(1), agent(Netease, Some(1))], 2, true),
+        (
+            "two pools",
+            vec![netease(1, Some(0)), netease(2, None), agent(Netease, Some(1))],
+            1,
+            false,
+        ),
+        ("other groups", vec![netease(1, None)], 1, false),
+        ("the pool's groups", vec![netease(1, Some(0))], 1, true),
+    ] {
+        let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
+        registry.merge(1, proxies, &state, now);
+        let is_blocked = !registry.without_agent(&pool(), now).is_empty();
+        let found = (registry.list(None, &state, now).len(), is_blocked);
+        assert_eq!(found, (rows, blocks_splits), "{case}");
+    }
+}
+
+#[test]
+fn a_fork_with_an_old_ring_cannot_be_ignored() {
+    let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
+    let stock = seen(report(2, ProxyState::Runs, 1), 0);
+    registry.merge(
+        1,
+        vec![of_fork(Fork::Bdrp, 7, ProxyState::Runs, Some(1)), stock],
+        &state,
+        now,
+    );
+    let ignored = BTreeSet::from(["10.1.9.1:7", "10.1.9.2:22121"].map(str::to_owned));
+    assert_eq!(registry.outdated(&pool(), 2, &ignored, now), ["10.1.9.1:7"]);
+}
+
+#[test]
+fn the_subscriber_of_a_dead_node_is_remembered_until_an_operator_forgets_it() {
+    let (state, mut registry, mut known) = (State::default(), ProxyRegistry::default(), KnownProxies::default());
+    registry.merge(
+        1,
+        vec![of_fork(Fork::Bdrp, 1, ProxyState::Connected, None)],
+        &state,
+        Instant(0),
+    );
+    assert!(!registry.forget("10.1.9.1", Instant(0)), "it is connected");
+    let later = Instant(60_000);
+    known.apply_update(registry.take_update(2, &state, later), later);
+    assert_eq!(registry.without_agent(&pool(), later), ["10.1.9.1"]);
+    assert!(registry.forget("10.1.9.1", later) && registry.without_agent(&pool(), later).is_empty());
+    known.apply_update(ProxyRegistry::default().take_update(2, &state, later), later);
+    assert_eq!(known.subscribers()[&1].len(), 1, "a new leader knows nothing of node 1");
 }

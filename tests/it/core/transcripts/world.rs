@@ -631,6 +631,7 @@ impl TranscriptNode {
             data: &|_| JoinRequirements::default(),
             samples: &BTreeMap::new(),
             agentless_proxies: &|_| Vec::new(),
+            forks: &|_| BTreeMap::new(),
             ejecting_proxies: &|_| Vec::new(),
             proxies_with_newer_ring: &|_, _| Vec::new(),
             client_lists: &|_| Default::default(),
@@ -703,6 +704,7 @@ impl TranscriptNode {
         }
         match request {
             ProxyRequest::Seen { .. } | ProxyRequest::News { .. } => WriteReply::Accepted,
+            ProxyRequest::Subscribers => WriteReply::document(&registry.subscribers(now)).unwrap(),
             ProxyRequest::Forget { address } => {
                 assert!(registry.forget(&address, now), "{address} is unknown");
                 WriteReply::Accepted

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, RwLock};
 use std::time::Duration;
 
-use cfgserver_test_support::{Lab, Process, SOON, wait_until};
+use cfgserver_test_support::{Lab, Process, SOON, holds_for, wait_until};
 
 use super::Agent;
 use super::named_fleet::{NamedFleet, ask, starts};
@@ -166,4 +166,39 @@ fn no_acknowledged_key_is_lost_whatever_the_options() {
         assert_eq!(missing, 0, "of {} keys behind {:?}", keys.len(), proxy.row);
     }
     fleet.alpha.clear();
+}
+
+/// Closing that connection would make the proxy eject the server, and send its writes to the other one.
+#[test]
+fn a_late_agent_restarts_a_proxy_that_ejects_instead_of_closing_its_connection_to_a_replica() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(fleet) = NamedFleet::start(&lab) else { return };
+    let listen = format!("127.0.0.1:{}", lab.port());
+    let file = format!(
+        "shop:\n  listen: {listen}\n  redis: true\n  auto_eject_hosts: true\n  server_failure_limit: 1\n  preconnect: true\n  \
+         servers:\n   - {}:1 alpha\n   - {}:1 beta\n",
+        fleet.alpha[1].address, fleet.beta[0].address
+    );
+    // The restart never ends, so the old process keeps serving.
+    let rest = "[proxy]\nkind = \"nutcracker\"\ntemplate = \"n.yml\"\nnames = true\nhosts = \"hosts\"\n\
+                restart = [\"sh\", \"-c\", \"touch restarting; sleep 5\"]\n";
+    let mut agent = Agent::new(&lab, &[fleet.cluster.nodes[0].port], rest);
+    std::fs::write(agent.file("hosts"), "127.0.0.1 localhost\n").unwrap();
+    std::fs::write(agent.file("n.yml"), file).unwrap();
+    let mut command = Command::new("nutcracker");
+    command.arg("-c").arg(agent.file("n.yml"));
+    command.args(["-a", "127.0.0.1", "-s", &lab.port().to_string()]);
+    let _proxy = Process::start(&mut command, &agent.file("alone.log"));
+    let accepted = || {
+        let keys = (0..STREAK).map(|number| format!("{}:key", number * 7_919));
+        Vec::from_iter(keys.filter(|key| ask(&listen, &["SET", key, "1"]).is_some()))
+    };
+    wait_until("the proxy serves", SOON, || !accepted().is_empty());
+    let of_beta = accepted();
+    assert!(of_beta.len() < STREAK);
+    agent.start();
+    wait_until("the restart begins", SOON, || agent.file("restarting").exists());
+    holds_for("no other key is accepted", Duration::from_secs(1), || {
+        accepted() == of_beta
+    });
 }

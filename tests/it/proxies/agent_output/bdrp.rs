@@ -1,5 +1,7 @@
 //! BDRP follows its primaries by itself and rewrites its file, but needs a restart to get back lost read replicas.
 
+use std::time::Duration;
+
 use cfgserver_agent::{ApplyOutcome, Config};
 
 use super::folder::{AgentFolder, moved, open, refused, table};
@@ -28,7 +30,8 @@ fn folder_with() -> (AgentFolder, Config) {
     let folder = AgentFolder::new();
     folder.write("proxy.yml", TEMPLATE);
     let config = folder.config(
-        "[proxy]\nkind = \"bdrp\"\ntemplate = \"proxy.yml\"\noutput = \"out.yml\"\nrestart = [\"./restart\", \"{file}\"]\n",
+        "[proxy]\nkind = \"bdrp\"\ntemplate = \"proxy.yml\"\noutput = \"out.yml\"\nrestart = [\"./restart\", \"{file}\"]\n\
+         [pace]\nsettle-ms = 200\nrefresh-ms = 100\n",
     );
     (folder, config)
 }
@@ -70,6 +73,10 @@ async fn lost_read_replicas_come_back_with_one_restart() {
     output.start(&server1("10.0.0.1:6379", &["10.0.0.2:6379"])).await;
     folder.write("out.yml", &rewritten("     10.0.0.2:6379:1\n     10.0.0.2:6379:1\n"));
     let whole = server1("10.0.0.2:6379", &["10.0.0.1:6379"]);
+    assert_eq!(output.apply(&whole).await, ApplyOutcome::Unchanged, "the switch itself");
+    while !output.template_changed().await {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     assert_eq!(moved(&output.apply(&whole).await), [""; 0], "no primary moved");
     let expected = TEMPLATE.replace(
         "10.0.0.1:6379:1\n     10.0.0.2:6379:1",
@@ -77,6 +84,32 @@ async fn lost_read_replicas_come_back_with_one_restart() {
     );
     assert_eq!((folder.read("out.yml"), folder.count("restarted")), (expected, 2));
     assert_eq!(output.apply(&whole).await, ApplyOutcome::Unchanged);
+}
+
+#[tokio::test]
+async fn a_replica_that_reconnects_after_a_switch_stays_in_the_read_list_for_a_while() {
+    let (folder, config) = folder_with();
+    let mut output = open(&config).await;
+    output.start(&server1("10.0.0.1:6379", &["10.0.0.3:6379"])).await;
+    folder.write("out.yml", &rewritten("     10.0.0.2:6379:1\n     10.0.0.3:6379:1\n"));
+    let mut unlinked = server1("10.0.0.2:6379", &[]);
+    let members = ["10.0.0.3:6379".parse().unwrap()].into();
+    unlinked.members.insert("sigma-server1".to_owned(), members);
+    assert_eq!(output.apply(&unlinked).await, ApplyOutcome::Unchanged);
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert!(output.template_changed().await);
+    moved(&output.apply(&unlinked).await);
+    assert!(!folder.read("out.yml").contains("10.0.0.3"));
+}
+
+#[tokio::test]
+async fn a_replica_that_has_left_the_group_with_a_switch_leaves_the_read_list_at_once() {
+    let (folder, config) = folder_with();
+    let mut output = open(&config).await;
+    output.start(&server1("10.0.0.1:6379", &["10.0.0.3:6379"])).await;
+    folder.write("out.yml", &rewritten("     10.0.0.2:6379:1\n     10.0.0.3:6379:1\n"));
+    moved(&output.apply(&server1("10.0.0.2:6379", &[])).await);
+    assert!(!folder.read("out.yml").contains("10.0.0.3"));
 }
 
 #[tokio::test]

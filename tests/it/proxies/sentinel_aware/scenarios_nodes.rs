@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cfgserver_test_support::{FAILOVER, Lab, holds_for, now, wait_for, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, SOON, cfgserver, holds_for, now, shown, wait_for, wait_until};
 
 use super::driver::Proxy;
 use super::history::{Cause, Happening};
@@ -132,6 +132,76 @@ fn subscriptions_and_heartbeats_go_on_without_a_majority() {
     stage.everyone_follows(&switched);
     stage.undisturbed(&on_it, settled);
     stage.judge(settled, &STARTING);
+}
+
+/// The survivor cannot tell dead peers from a partition, nor this promotion from one by their leader.
+#[test]
+fn a_node_without_a_leader_lets_its_subscribers_go_only_when_it_sees_a_promotion() {
+    let Some(world) = Lab::open() else { return };
+    let mut stage = Stage::with_down_after(&world, &NAMES, 1_000);
+    let survivor = stage.cluster.followers()[0];
+    let port = stage.ports[survivor];
+    let proxies = [stage.netease_at(&[port], 1_000), stage.bdrp_at(port, 200)];
+    let settled = stage.wait_settled();
+    let mut other = stage.cluster.nodes[survivor].client();
+    other.call(&["sentinel", "get-master-addr-by-name", "pool-two"]);
+    other.call(&["psubscribe", "+switch-master"]);
+    for at in (0..3).filter(|at| *at != survivor) {
+        stage.cluster.nodes[at].kill();
+    }
+    stage.groups[0].members[0].kill();
+    // A replica that starts as a master beside a healthy primary is no promotion either.
+    let stray = &mut stage.groups[1].members[1];
+    stray.call(&["REPLICAOF", "NO", "ONE"]);
+    stray.call(&["CONFIG", "REWRITE"]);
+    stray.call(&["SAVE"]);
+    stray.kill();
+    stray.restart();
+    stage.wait_beats(&proxies[0], now(), 6);
+    for proxy in &proxies {
+        assert!(!proxy.connected_since(settled) && proxy.ready(), "{}", proxy.history());
+    }
+    let node = &stage.cluster.nodes[survivor];
+    assert_eq!(node.primary_of("pool-one"), stage.groups[0].members[0].port);
+
+    stage.groups[0].members[1].call(&["REPLICAOF", "NO", "ONE"]);
+    for proxy in &proxies {
+        wait_until("the proxy tries again", FAILOVER, || proxy.connected_since(settled));
+    }
+    assert_eq!(node.primary_of("pool-one"), 0);
+    let flags = node.call(&["SENTINEL", "MASTER", "pool-one"]);
+    assert!(flags.field("flags").unwrap().contains("o_down"), "{flags}");
+    assert_eq!(node.primary_of("pool-two"), stage.groups[1].members[0].port);
+    let heartbeat = other.call(&["psubscribe", "+switch-master"]);
+    assert_eq!(heartbeat.items().len(), 3, "a subscriber of other groups stays");
+}
+
+#[test]
+fn a_drain_and_a_removal_name_the_subscribers_of_a_node_even_if_it_has_died_as_the_leader() {
+    let Some(world) = Lab::open() else { return };
+    let mut stage = Stage::open(&world, &NAMES);
+    let leader = stage.cluster.leader();
+    let (id, other) = ((leader + 1).to_string(), (leader + 1) % 3);
+    stage.bdrp_at(stage.ports[leader], 60_000);
+    stage.netease_at(&[stage.ports[leader]], 1_000);
+    stage.wait_settled();
+    let address = stage.cluster.nodes[other].address().to_string();
+    let run = |words: &[&str]| shown(&cfgserver().args(words).args(["--node", &address]).output().unwrap()).1;
+    let names_both = |text: &str| {
+        let names = |proxy: &str| text.contains(&format!("{proxy} on 127.0.0.1 is subscribed to node {id}"));
+        names("BDRP") && names("NetEase's proxy")
+    };
+    wait_until("the drain names them", SOON, || {
+        names_both(&run(&["drain", "127.0.0.1", "--check", "--json"]))
+    });
+    // The other nodes ask the leader every five seconds.
+    stage.wait_beats(&stage.proxies[1], now(), 8);
+    stage.cluster.nodes[leader].kill();
+    stage.cluster.leader();
+    for verb in ["remove", "replace"] {
+        let text = run(&["node", verb, &id, "--dry-run"]);
+        assert!(names_both(&text) && text.contains("-A and -S"), "{text}");
+    }
 }
 
 fn wait_many_beats(stage: &Stage, proxy: &Proxy, since: std::time::Instant) {

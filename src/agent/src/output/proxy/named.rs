@@ -89,9 +89,28 @@ impl ManagedProxy {
         let Some(mut named) = self.named() else { return };
         if let Some(present) = &present {
             named.recover(present, |pool| self.pools.running_ring(pool));
+            // If an earlier agent has not finished a restart, the process has another file than this one.
+            let is_unknown = self.running.as_ref().is_some_and(|running| running.restart_pending);
+            let ejecting = present.pools().filter(|pool| is_unknown || present.ejects(pool));
+            named.may_eject.extend(ejecting.map(str::to_owned));
         }
         if let Some(fault) = fault {
             named.fall_back(fault);
+        }
+    }
+
+    /// Records the pools that eject in the proxy's file, with which the proxy may have been started.
+    pub(super) fn note_ejection(&self, present: Option<&Template>) {
+        if let (Some(present), Some(mut named)) = (present, self.named()) {
+            let ejecting = present.pools().filter(|pool| present.ejects(pool));
+            named.may_eject.extend(ejecting.map(str::to_owned));
+        }
+    }
+
+    /// Records that the proxy's process has read the agent's file, in which no tracked pool ejects.
+    pub(super) fn note_own_process(&self) {
+        if let Some(mut named) = self.named() {
+            named.may_have_strays |= !std::mem::take(&mut named.may_eject).is_empty();
         }
     }
 
@@ -145,8 +164,11 @@ impl ManagedProxy {
         if !self.uses_names() {
             return false;
         }
-        let planned = self.present().and_then(|present| self.plan(present.as_ref(), table));
-        let Ok(plan) = planned else { return false };
+        let Ok(present) = self.present() else { return false };
+        self.note_ejection(present.as_ref());
+        let Ok(plan) = self.plan(present.as_ref(), table) else {
+            return false;
+        };
         self.assign_names(&plan, table);
         let has_rings = self
             .source

@@ -180,6 +180,9 @@ impl ManagedProxy {
             let servers = format!("{:?}", observed.strays);
             warn!(target: "cfgserver::agent", servers, "the proxy is connected to instances that its file does not name, restarting it");
         } else {
+            if observed.repaired_at.is_none() && observed.own_file == Some(file) {
+                self.note_own_process();
+            }
             return has_news;
         }
         self.set_running(None, true);

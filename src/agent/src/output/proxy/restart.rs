@@ -43,6 +43,7 @@ impl ManagedProxy {
             self.process.forget();
             self.observed.note_restart();
             self.note_restart();
+            self.read_lists.cancel();
             self.pools.mark_running();
         }
         down_ms.map_err(|reason| format!("the new file is installed, but the restart failed: {reason}"))

@@ -53,6 +53,7 @@ impl ManagedProxy {
         };
         // A proxy that has not been started yet, or has no file yet, needs no restart permit.
         let permitted = self.permitted || self.is_to_be_started() || !self.proxy.output.exists();
+        self.nodes.update(self.source.text(), &table.nodes, permitted);
         if self.pools.update(&self.source, present.as_ref(), table, permitted) {
             self.pools.save();
             match reshaped(&self.source, &self.pools, &self.proxy.template) {
@@ -78,7 +79,8 @@ impl ManagedProxy {
         let found_before = std::mem::take(&mut self.unreported_edit);
         let must_restart = self.poll_service().await;
         let must_apply = self.poll_names().await | self.observe().await || must_restart;
-        self.read_edit().await || found_before || must_apply || self.hosts.have_changed()
+        let is_repair_due = self.read_lists.take_due(self.clock.now());
+        self.read_edit().await || found_before || must_apply || is_repair_due || self.hosts.have_changed()
     }
 
     /// Whether the template and the proxy's config are the same file.

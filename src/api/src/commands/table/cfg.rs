@@ -286,7 +286,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         name: "cfg|proxy",
         arity: -4,
         usage: "(REPORT <address> <kind> (runs|waits|fails) [<pool> <version> ...]|FORGET <address>|\
-                GROUPS <ip:port> [<ip:port> ...])",
+                GROUPS <ip:port> [<ip:port> ...]|SUBSCRIBERS <node-id>)",
         summary: "Records an agent's report on its proxy; a proxy waiting to restart gets the reply go or wait. FORGET removes a proxy.",
         since: "0.2.0",
         changes: proxies::changes,

@@ -42,6 +42,7 @@ pub(super) struct Cluster {
     pub(super) samples: BTreeMap<GroupName, Result<GroupSample, String>>,
     pub(super) old_proxies: Vec<String>,
     pub(super) ejecting_proxies: Vec<String>,
+    pub(super) forks: BTreeMap<cfgserver_state::proxies::Fork, String>,
     pub(super) outrunning_proxies: Vec<String>,
     pub(super) client_lists: AllowlistSupport,
     /// Of all primaries.
@@ -72,6 +73,7 @@ impl Cluster {
             samples: BTreeMap::new(),
             old_proxies: Vec::new(),
             ejecting_proxies: Vec::new(),
+            forks: BTreeMap::new(),
             outrunning_proxies: Vec::new(),
             client_lists: AllowlistSupport::default(),
             release: ServerRelease::redis("7.0.15"),
@@ -133,6 +135,7 @@ impl Cluster {
                 },
                 samples: &self.samples,
                 agentless_proxies: &|_| self.old_proxies.clone(),
+                forks: &|_| self.forks.clone(),
                 ejecting_proxies: &|_| self.ejecting_proxies.clone(),
                 proxies_with_newer_ring: &|_, _| self.outrunning_proxies.clone(),
                 client_lists: &|_| self.client_lists.clone(),

@@ -7,6 +7,7 @@ use cfgserver_model::pools::PoolName;
 use cfgserver_model::{Address, GroupName, Member, RunId, ServerRelease};
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::Command;
+use cfgserver_state::proxies::Fork;
 
 use super::plans::{Cluster, request};
 
@@ -191,7 +192,15 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
         ignore_proxy: vec!["10.9.0.1".to_owned()],
         ..wanted
     };
+    assert!(cluster.refusal(&accepted).1.contains("proxy 10.9.0.1 has no agent"));
+    cluster.old_proxies.clear();
     assert_eq!(cluster.plan(&accepted).0.refused, []);
+    cluster.forks.insert(Fork::Bdrp, "10.9.0.4:22121".to_owned());
+    assert_eq!(cluster.plan(&accepted).0.refused, []);
+    cluster.forks.insert(Fork::Netease, "10.9.0.5:22121".to_owned());
+    let (_, text) = cluster.refusal(&accepted);
+    assert!(text.contains("proxy 10.9.0.5:22121 could not load pool p"), "{text}");
+    cluster.forks.clear();
 
     // Pools that were joined keep the marks of their relays.
     for sample in cluster.samples.values_mut().flatten() {

@@ -252,7 +252,8 @@ fn a_primary_that_is_up_and_refuses_writes_is_a_problem_with_the_reason() {
     let status = fleet.status();
     assert_eq!(
         status.problems[0].text,
-        "refuse writes (OOM, READONLY): cfgserver status GROUP"
+        "refuse writes (OOM, READONLY). For example, orders-server001: OOM: 16.0 of 16.0 GiB of maxmemory in use, and nothing can be evicted \
+         (raise maxmemory, or delete data)"
     );
     let metrics = fleet.metrics(&mut SwitchCounts::default());
     let series = "cfgserver_groups_refusing_writes{reason=\"READONLY\"} 1";

@@ -197,10 +197,11 @@ impl PlannedWorkReconciler {
                 self.refresh(fleet, group.id);
             }
         }
-        for proxy in fleet.seen.behind(&looked.pool.name, split.names) {
-            if !split.ignored_proxies.contains(&proxy) {
-                looked.reasons.add(format!("proxy {proxy}"), UNKNOWN_NAMES);
-            }
+        for proxy in fleet
+            .seen
+            .behind(&looked.pool.name, split.names, &split.ignored_proxies)
+        {
+            looked.reasons.add(format!("proxy {proxy}"), UNKNOWN_NAMES);
         }
         fleet.add_unreachable_proxies(&of, &split.ignored_proxies, &mut looked.reasons);
         if !self.knows_proxies(fleet.now) || !looked.reasons.is_empty() {

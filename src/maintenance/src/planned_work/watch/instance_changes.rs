@@ -37,6 +37,9 @@ const BROKEN_COPIES_MAX: u32 = 2;
 /// Time after which a full resync that has not started stops blocking others. Until then its source
 /// may be saving a snapshot, or delaying the transfer to serve more replicas with it.
 const BEGIN_MS_MAX: DurationMs = 60_000;
+/// How long a former primary stays a replica before it leaves. Predixy asks once a second, and keeps writing to an address until
+/// `SENTINEL REPLICAS` lists it.
+const STILL_LISTED_MS: DurationMs = 6_000;
 /// Redis's default `replica-priority`.
 const PRIORITY_DEFAULT: u32 = 100;
 /// Wait reason for a full resync that is queued behind another on the same host.
@@ -471,6 +474,14 @@ impl PlannedWorkReconciler {
         let proxies = fleet.seen.proxies(&BTreeSet::from([group.id]));
         if let Some((proxy, _)) = proxies.iter().find(|(_, follows)| !**follows) {
             return row.waits.push(format!("proxy {proxy} {LAGS}"));
+        }
+        if let Some(switch) = group.switches.last().filter(|switch| !stays(&switch.from))
+            && fleet.times.log.0.saturating_sub(switch.at.0) < STILL_LISTED_MS
+        {
+            let former = switch.from;
+            return row.waits.push(format!(
+                "{former} stays a replica for some seconds, for proxies that poll"
+            ));
         }
         for address in &membership.leaving {
             if let Some(why) = fleet.lingering_reader(group, seen, *address, &BTreeSet::new()) {

@@ -87,6 +87,7 @@ pub(super) fn read_commands() -> [Command; 2] {
 pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
     let report = ProxyReport {
         refused: false,
+        source: None,
         address: "10.1.9.4:22121".to_owned(),
         kind: "nutcracker".to_owned(),
         state: ProxyState::Waits,

@@ -80,6 +80,9 @@ pub(in crate::output) struct NamedServers {
     /// killed before it closed the connections, or another program put old addresses into the hosts
     /// file.
     pub(super) may_have_strays: bool,
+    /// The pools that the proxy's process may run with `auto_eject_hosts`. Their connections are left to the restart: closing one
+    /// would send the server's writes to other shards.
+    pub(super) may_eject: BTreeSet<String>,
     /// Named servers whose group has members on different ports.
     pub(super) other_ports: Vec<String>,
     /// Why the agent fell back to IP addresses.
@@ -106,6 +109,7 @@ impl NamedServers {
             servers: ServerNames::new(),
             unverified: BTreeMap::new(),
             may_have_strays: true,
+            may_eject: BTreeSet::new(),
             other_ports: Vec::new(),
             fault: None,
         }
@@ -293,7 +297,8 @@ impl NamedServers {
                 connections,
             })
         };
-        left.into_iter().filter_map(former).collect()
+        let closable = left.into_iter().filter(|(pool, _)| !self.may_eject.contains(pool));
+        closable.filter_map(former).collect()
     }
 
     /// Returns the names that recently got a new address, which a lookup must now show.
@@ -321,6 +326,7 @@ impl NamedServers {
     /// Records that the proxy now runs with the current config.
     pub(super) fn restarted(&mut self) {
         self.former.forget();
+        self.may_eject.clear();
         // A name may have moved after the new process had connected.
         self.may_have_strays = true;
         if !std::mem::take(&mut self.former_places).is_empty() && self.fault.is_none() {

@@ -1,0 +1,77 @@
+//! Tells which TCP connections belong to the proxy's processes.
+//!
+//! Only their descriptors prove that, but reading those costs some microseconds for each client of the proxy. So the user of a socket
+//! decides where it can, and what the descriptors have shown is remembered.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::Mutex;
+
+use cfgserver_io::lock;
+use cfgserver_model::Address;
+
+use super::sockets::{processes, sockets};
+use super::tcp_table::TcpConnectionEntry;
+
+/// The processes that hold a listening socket.
+#[derive(Debug)]
+pub(super) struct OwnerProcesses {
+    pub(super) ids: Vec<u32>,
+    known: Mutex<KnownSockets>,
+}
+
+/// The inodes of sockets, as of the last reading of the descriptors.
+#[derive(Debug, Default)]
+struct KnownSockets {
+    own: BTreeSet<u64>,
+    /// The connections of other processes that were asked about. Bounded by [`FOREIGN_MAX`].
+    foreign: BTreeSet<u64>,
+}
+
+/// When more foreign sockets are known, they are forgotten: most have been closed.
+const FOREIGN_MAX: usize = 4_096;
+
+impl From<Vec<u32>> for OwnerProcesses {
+    fn from(ids: Vec<u32>) -> Self {
+        let known = Mutex::default();
+        Self { ids, known }
+    }
+}
+
+/// Returns the UID that a process gives its new sockets.
+fn user_of(process: u32) -> Option<String> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    // `Uid: real effective saved filesystem`
+    let users = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
+    users.split_ascii_whitespace().last().map(str::to_owned)
+}
+
+impl OwnerProcesses {
+    /// Drops the connections of other processes.
+    pub(super) fn retain_own(&self, found: &mut Vec<(Address, TcpConnectionEntry)>) {
+        let users = BTreeSet::from_iter(self.ids.iter().filter_map(|process| user_of(*process)));
+        found.retain(|(_, connection)| users.contains(&connection.user));
+        let inodes = Vec::from_iter(found.iter().map(|(_, connection)| connection.inode));
+        let mut known = lock(&self.known);
+        if inodes
+            .iter()
+            .any(|inode| !known.own.contains(inode) && !known.foreign.contains(inode))
+        {
+            if self.are_only_processes_of(&users) {
+                return;
+            }
+            known.own = self.ids.iter().flat_map(|process| sockets(*process)).collect();
+            if known.foreign.len() > FOREIGN_MAX {
+                known.foreign.clear();
+            }
+            let foreign = Vec::from_iter(inodes.into_iter().filter(|inode| !known.own.contains(inode)));
+            known.foreign.extend(foreign);
+        }
+        found.retain(|(_, connection)| known.own.contains(&connection.inode));
+    }
+
+    fn are_only_processes_of(&self, users: &BTreeSet<String>) -> bool {
+        let mut others = processes().filter(|process| !self.ids.contains(process));
+        !others.any(|process| user_of(process).is_some_and(|user| users.contains(&user)))
+    }
+}
