@@ -10,7 +10,7 @@ import subprocess
 import time
 
 from scene import KEEP_FOLDER, Cfgserver
-from servers.processes import Host, Redis, Workspace, say, wait_until
+from servers.processes import Cost, Host, Redis, Workspace, say, wait_until
 from servers.resp import Connection, try_call
 
 # Two hosts in one region, and one in another one. Each has an instance of every group.
@@ -102,9 +102,10 @@ class Proxied:
         """Milliseconds of CPU that the agent needs to follow a drain while the proxy has many idle clients."""
         ports = list(self.pools.values())
         idle = [socket.create_connection(("127.0.0.1", ports[number % POOLS])) for number in range(IDLE_CLIENTS)]
-        before = self.agent.cpu_s()
+        cost = Cost(self.agent)
+        before = cost.cpu_s()
         self.drain()
-        used = self.agent.cpu_s() - before
+        used = cost.cpu_s() - before
         self.undrain()
         for client in idle:
             client.close()
