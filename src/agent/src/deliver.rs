@@ -135,16 +135,7 @@ impl Delivery {
         let next = next.into_iter().flatten().min().unwrap_or(self.next_template_check);
         tokio::select! {
             biased;
-            Ok(()) = self.table.changed() => {
-                let table = self.table.borrow_and_update().clone();
-                self.status.seen = Some(table.clone());
-                if self.settling.update(&table, clock.now()) {
-                    self.pacer.changed(clock.now());
-                    if output.update_host_names(self.settling.take()) {
-                        self.pacer.mark_restart_free();
-                    }
-                }
-            }
+            Ok(()) = self.table.changed() => self.take_table(output),
             Ok(()) = self.switching.changed() => {
                 let switching = self.switching.borrow_and_update();
                 self.pacer.set_open_switches(switching.values());
@@ -170,6 +161,10 @@ impl Delivery {
         if self.pacer.due().is_some_and(|due| due <= clock.now()) {
             // Publish the status before applying too, because restarting the proxy can take a long time.
             self.publish(output);
+            if output.await_own_switches(self.settling.take()).await {
+                // The proxy may also have been ahead of the table.
+                self.take_table(output);
+            }
             let permission = *self.permission.borrow();
             let holds = permission.is_some_and(|until| clock.now() < until) && permission != self.used_permission;
             output.permit_restart(holds);
@@ -181,6 +176,17 @@ impl Delivery {
             publish(&self.board.needed, &output.needed());
         }
         self.publish(output);
+    }
+
+    fn take_table(&mut self, output: &mut ProxyOutput) {
+        let table = self.table.borrow_and_update().clone();
+        self.status.seen = Some(table.clone());
+        if self.settling.update(&table, self.clock.now()) {
+            self.pacer.changed(self.clock.now());
+            if output.update_host_names(self.settling.take()) {
+                self.pacer.mark_restart_free();
+            }
+        }
     }
 
     fn record(&mut self, outcome: ApplyOutcome, output: &ProxyOutput) {

@@ -114,10 +114,11 @@ impl ProxyOutput {
         needed
     }
 
-    /// Sets whether the cluster permits a restart for a planned change. Initially it does not.
+    /// Sets whether the cluster permits a restart for a planned change. Initially it does not. A proxy that is down needs no
+    /// permit, and the change may be what repairs it.
     pub fn permit_restart(&mut self, permitted: bool) {
         if let Some(proxy) = &mut self.proxy {
-            proxy.permitted = permitted;
+            proxy.permitted = permitted || proxy.is_down();
         }
     }
 
@@ -162,6 +163,14 @@ impl ProxyOutput {
     /// else requires a proxy restart.
     pub fn update_host_names(&mut self, table: &RoutingTable) -> bool {
         self.proxy.as_mut().is_some_and(|proxy| proxy.update_host_names(table))
+    }
+
+    /// Gives a proxy that follows switches by itself a moment to do so. Returns whether it has waited.
+    pub async fn await_own_switches(&self, table: &RoutingTable) -> bool {
+        match &self.proxy {
+            Some(proxy) => proxy.await_own_switches(table).await,
+            None => false,
+        }
     }
 
     /// Updates the proxy's config and restarts the proxy if the routing table requires it. After a

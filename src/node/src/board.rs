@@ -386,7 +386,7 @@ impl LocalKnowledge for Board {
     }
 
     fn subscribers(&self) -> Subscribers {
-        lock(&self.known_proxies).subscribers().clone()
+        lock(&self.registry).announced_subscribers().clone()
     }
 
     fn silent_proxies(&self, now: Instant) -> usize {

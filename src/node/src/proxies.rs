@@ -77,6 +77,7 @@ pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node
             asked_at = Some(clock.now());
             // An older leader refuses the request.
             if let Some(news) = ask(&handle, node).await {
+                lock(&board.registry).note_subscribers(&news.subscribers);
                 lock(&board.known_proxies).apply_update(news, clock.now());
             }
         }

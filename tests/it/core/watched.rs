@@ -111,6 +111,28 @@ fn a_replica_that_is_made_master_by_hand_is_told_and_turned_back() {
 }
 
 #[test]
+fn a_replica_that_is_promoted_without_a_leader_replaces_a_primary_that_returns_with_an_old_snapshot() {
+    let Some(world) = Lab::open() else { return };
+    let (mut cluster, mut group, _) = scene(&world, 1);
+    assert!(group.members[0].call(&["SET", "old", "1"]).is_ok() && group.members[0].call(&["SAVE"]).is_ok());
+    assert!(group.members[0].call(&["SET", "new", "1"]).is_ok());
+    cluster.wait_healthy(&group);
+    wait_until("the replica has both", SOON, || {
+        group.members[1].call(&["GET", "new"]).text() == "1"
+    });
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    group.members[0].kill();
+    assert!(group.members[1].call(&["REPLICAOF", "NO", "ONE"]).is_ok());
+    assert!(group.members[1].call(&["SET", "meanwhile", "1"]).is_ok());
+    group.members[0].restart();
+    cluster.start_all();
+    let promoted = group.members[1].port;
+    cluster.wait_primary("alpha", promoted);
+    group.wait_all_follow(promoted);
+    assert_eq!(group.members[0].call(&["DBSIZE"]), Value::Integer(3));
+}
+
+#[test]
 fn a_replica_of_a_replica_is_turned_to_the_primary() {
     let Some(world) = Lab::open() else { return };
     let (cluster, mut group, subscribers) = scene(&world, 2);

@@ -194,7 +194,12 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
             }
         }
         lines.extend(way.lines(&template).into_iter().map(|line| format!("{path}: {line}")));
-        for (line, remark) in source.remarks() {
+        // A pool without servers gets them from the cluster if it tracks a pool there.
+        let is_filled = |remark: &String| {
+            let mut servers = template.servers().iter();
+            servers.any(|server| remark.starts_with(&format!("pool '{}' has no servers", server.pool)))
+        };
+        for (line, remark) in source.remarks().into_iter().filter(|(_, remark)| !is_filled(remark)) {
             lines.push(format!("{path} line {line}: {remark}"));
         }
         for pool in source.pools().filter(|pool| source.ejects(pool)) {

@@ -1,7 +1,7 @@
 //! Keeps the `sentinels` lists of NetEase's proxy in step with the cluster's nodes.
 //!
-//! A list follows the nodes if it has the host of a present or former one. Any other list, such as that of a load balancer, is the
-//! operator's.
+//! A list follows the nodes if it has the address of a present or former one, or only their hosts. All other entries, such as that of
+//! a load balancer, are the operator's.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -36,16 +36,15 @@ impl SavedNodes {
     /// Returns what a list must have; nothing if it does not follow the nodes.
     fn wanted(&self, listed: &[&str]) -> BTreeSet<String> {
         if listed.iter().any(|address| self.ever.contains(*address)) {
-            return self.present.clone();
+            let others = listed.iter().filter(|address| !self.ever.contains(**address));
+            return BTreeSet::from_iter(others.map(|address| (*address).to_owned()).chain(self.present.clone()));
         }
         // The list has another port of the nodes, such as that of `proxy-listen`.
-        let is_on_node = |address: &&&str| self.ever.iter().any(|node| host(node) == host(address));
-        let ports = BTreeSet::from_iter(
-            listed
-                .iter()
-                .filter(is_on_node)
-                .map(|address| &address[host(address).len()..]),
-        );
+        let is_on_node = |address: &&str| self.ever.iter().any(|node| host(node) == host(address));
+        if !listed.iter().all(is_on_node) {
+            return BTreeSet::new();
+        }
+        let ports = BTreeSet::from_iter(listed.iter().map(|address| &address[host(address).len()..]));
         let hosts = BTreeSet::from_iter(self.present.iter().map(|node| host(node)));
         match ports.first() {
             Some(port) if ports.len() == 1 => hosts.iter().map(|host| format!("{host}{port}")).collect(),
@@ -117,5 +116,7 @@ mod tests {
         assert_eq!(nodes.wanted(&["a:2", "b:2"]), set(&["b:2", "c:2"]), "a dedicated port");
         assert_eq!(nodes.wanted(&["a:2", "b:3"]), set(&[]), "the port of c is unknown");
         assert_eq!(nodes.wanted(&["balancer:1"]), set(&[]));
+        assert_eq!(nodes.wanted(&["a:1", "balancer:1"]), set(&["b:1", "balancer:1", "c:1"]));
+        assert_eq!(nodes.wanted(&["b:2", "x:2"]), set(&[]), "real Sentinels, one beside a node");
     }
 }

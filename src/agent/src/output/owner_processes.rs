@@ -24,12 +24,12 @@ pub(super) struct OwnerProcesses {
 #[derive(Debug, Default)]
 struct KnownSockets {
     own: BTreeSet<u64>,
-    /// The connections of other processes that were asked about. Bounded by [`FOREIGN_MAX`].
+    /// The connections of other processes that were asked about. Bounded by [`SOCKETS_MAX`].
     foreign: BTreeSet<u64>,
 }
 
-/// When more foreign sockets are known, they are forgotten: most have been closed.
-const FOREIGN_MAX: usize = 4_096;
+/// When more sockets than this have been remembered one by one, they are forgotten: most have been closed.
+const SOCKETS_MAX: usize = 4_096;
 
 impl From<Vec<u32>> for OwnerProcesses {
     fn from(ids: Vec<u32>) -> Self {
@@ -58,10 +58,14 @@ impl OwnerProcesses {
             .any(|inode| !known.own.contains(inode) && !known.foreign.contains(inode))
         {
             if self.are_only_processes_of(&users) {
+                if known.own.len() > SOCKETS_MAX {
+                    known.own.clear();
+                }
+                known.own.extend(inodes);
                 return;
             }
             known.own = self.ids.iter().flat_map(|process| sockets(*process)).collect();
-            if known.foreign.len() > FOREIGN_MAX {
+            if known.foreign.len() > SOCKETS_MAX {
                 known.foreign.clear();
             }
             let foreign = Vec::from_iter(inodes.into_iter().filter(|inode| !known.own.contains(inode)));

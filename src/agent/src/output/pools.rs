@@ -253,6 +253,9 @@ impl TrackedPools {
         let Some(fork) = Fork::of(self.kind.name()) else {
             return Ok(());
         };
+        if let Some(why) = fork.ring_obstacle(&document.rules) {
+            return Err(why.to_owned());
+        }
         let obstacle = |server: &TopologyServer| {
             fork.obstacle(ServerShape {
                 name: server.name.as_str(),

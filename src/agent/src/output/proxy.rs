@@ -231,16 +231,19 @@ impl ManagedProxy {
         needed
     }
 
+    pub(super) fn is_down(&self) -> bool {
+        let child = self.supervisor.as_ref().map(Supervisor::status);
+        child.is_some_and(|child| child.pid.is_none()) || self.service.fault.is_some()
+    }
+
     /// Returns the proxy's state for the cluster; `None` if its config has no listen address.
     pub(super) fn report(&self) -> Option<ProxyReport> {
-        let child = self.supervisor.as_ref().map(Supervisor::status);
-        let state = match child {
-            Some(child) if child.pid.is_none() => ProxyState::Fails,
-            _ if self.service.fault.is_some() => ProxyState::Fails,
-            _ if self.pools.awaits_permit() || self.nodes.awaits_permit || self.read_lists.awaits_permit => {
-                ProxyState::Waits
-            }
-            _ => ProxyState::Runs,
+        let state = if self.is_down() {
+            ProxyState::Fails
+        } else if self.pools.awaits_permit() || self.nodes.awaits_permit || self.read_lists.awaits_permit {
+            ProxyState::Waits
+        } else {
+            ProxyState::Runs
         };
         let listen = self.template.listen()?;
         Some(ProxyReport {
@@ -379,9 +382,6 @@ impl ManagedProxy {
 
     async fn try_apply(&mut self, table: &RoutingTable) -> Result<ApplyOutcome, String> {
         let holds_names = self.pools.has_replaced_ring();
-        if self.proxy.kind == ProxyKind::Bdrp && !self.is_to_be_started() {
-            self.await_own_switches(table).await;
-        }
         let plan = self.write(table).await?;
         let never_started = self.is_to_be_started();
         if !never_started && !self.running.as_ref().is_some_and(|running| running.restart_pending) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cfgserver_failover::planner::failover_blocker;
 use cfgserver_model::resp::{Reply, encode_each};
-use cfgserver_model::{Address, Group, GroupName, HostName, Instant, Sighting};
+use cfgserver_model::{Address, Group, GroupName, HostName, Instant, Role, Sighting};
 use cfgserver_protocol::PeerStatus;
 use cfgserver_state::scripts::{JobState, PendingScript};
 use cfgserver_state::sentinel::errors::{self, ThresholdMissed};
@@ -114,6 +114,11 @@ pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -
         moment: moment(view),
     };
     let mut entries: Vec<_> = group.replicas().map(entry).filter(ReplicaEntry::announced).collect();
+    if view.node.missed_switches.contains_key(&group.id) {
+        // Proxies that poll take roles from this list, and would demote the new primary.
+        let is_master = |sighting: &Sighting| sighting.last_info.as_ref().is_some_and(|info| info.role == Role::Primary);
+        entries.retain(|entry| !entry.sighting.is_some_and(is_master));
+    }
     keep_near(session, view, group, &seen, &mut entries);
     Ok(Effect::Reply(Reply::Array(
         entries.iter().map(ReplicaEntry::render).collect(),

@@ -9,6 +9,7 @@ use cfgserver_state::{Command, SwitchProof};
 use crate::planner::durability::restored;
 use crate::planner::host_names;
 use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::same_replid;
 
 /// Detects an external switch in mode `observe`: one member became a master, and the recorded
 /// primary is down, is a replica, or has lost all its replicas to that member. (In a manual
@@ -96,6 +97,28 @@ pub(super) fn promoted_by_hand(builder: &PlanBuilder<'_>) -> Option<Command> {
     };
     match Vec::from_iter(group.replicas().filter(is_promoted)).as_slice() {
         [(only, _)] => adopt(builder, **only),
+        _ => None,
+    }
+}
+
+/// Returns the one member that an operator has promoted from the recorded primary's history at `offset` or later. Its ids show that
+/// even to a node that was down at the time.
+pub(super) fn promoted_from(builder: &PlanBuilder<'_>, offset: u64) -> Option<Address> {
+    let group = builder.group;
+    let recorded = group.primary_lineage().filter(|_| !group.manages_minimum())?;
+    let is_promoted = |(address, member): &(&Address, &Member)| {
+        let Some(info) = as_master(builder, **address, member).filter(|info| info.keys > 0) else {
+            return false;
+        };
+        let was_replica = member.synced && same_replid(member.lineage.as_ref(), Some(recorded));
+        let has_more = info
+            .fork_position()
+            .is_some_and(|fork| fork.replid == recorded.replid && fork.offset >= offset);
+        let is_near = !builder.input.fleet.are_apart(group.primary, **address);
+        was_replica && has_more && is_near && !group.given_up.contains_key(*address)
+    };
+    match Vec::from_iter(group.replicas().filter(is_promoted)).as_slice() {
+        [(only, _)] => Some(**only),
         _ => None,
     }
 }

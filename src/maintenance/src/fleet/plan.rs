@@ -46,7 +46,7 @@ pub struct FleetPlanInput<'a> {
     /// The proxies without an agent that may use a pool.
     pub agentless_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
     /// The address of one proxy of each fork that serves a pool.
-    pub forks: &'a dyn Fn(&PoolName) -> BTreeMap<Fork, String>,
+    pub forks: &'a dyn Fn(&PoolName) -> BTreeMap<String, Fork>,
     /// The proxies of a pool that remap keys on their own, by ejecting failed servers.
     pub ejecting_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
     /// The proxies whose ring for a pool is newer than the restored backup, and differs from the

@@ -81,7 +81,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     if config == **present && outrunning.is_empty() && !parts_with_more {
         return;
     }
-    if config.servers != present.servers
+    if (&config.servers, &config.rules) != (&present.servers, &present.rules)
         && let Some(lines) = against_forks(draft, &pool.name, &config)
     {
         return draft.refuse(RefusalCode::CannotChange, &[&"pools", &pool.name], lines);
@@ -120,10 +120,13 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     put(draft, &pool.name, pool.changed, config);
 }
 
-/// Returns the refusal of servers that a fork among the pool's proxies could not load. During a split, `config` has the new names
+/// Returns the refusal of a ring that a fork among the pool's proxies could not load. During a split, `config` has the new names
 /// with the old groups.
 fn against_forks(draft: &FleetPlanDraft<'_>, pool: &PoolName, config: &PoolConfig) -> Option<Vec<String>> {
-    for (fork, proxy) in (draft.input.forks)(pool) {
+    for (proxy, fork) in (draft.input.forks)(pool) {
+        if let Some(why) = fork.ring_obstacle(&config.rules) {
+            return Some(vec![format!("proxy {proxy} could not load pool {pool}: {why}.")]);
+        }
         let shape = |server: &'_ PoolServer| {
             fork.obstacle(ServerShape {
                 name: server.name.as_str(),

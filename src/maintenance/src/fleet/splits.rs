@@ -300,6 +300,9 @@ fn plan_group(
             bytes: data.bytes,
             keys: split.keys.to_string(),
         });
+        // A fork follows the cutover by itself, whichever ring it has.
+        let forks = (draft.input.forks)(&split.pool);
+        let ignored = draft.request.ignore_proxy.iter().filter(|proxy| !forks.contains_key(*proxy));
         let new = Split {
             from: group.name.clone(),
             servers: split.servers.clone(),
@@ -310,7 +313,7 @@ fn plan_group(
             names: 0,
             since: draft.state.header().now,
             version: 0,
-            ignored_proxies: draft.request.ignore_proxy.iter().cloned().collect(),
+            ignored_proxies: ignored.cloned().collect(),
             stage: SplitStage::Copying,
             histories: BTreeMap::new(),
         };
@@ -435,7 +438,8 @@ fn against(
     if let Some((first, more)) = first_of((draft.input.agentless_proxies)(&split.pool)) {
         faults.push(format!(
             "proxy {first}{more} has no agent that tracks its pools, and would follow the split with its old ring, which loses keys: \
-             install an agent, or stop the proxy. If its node is gone too: cfgserver forget-proxy {}",
+             install an agent that connects from the same address as the proxy, or stop the proxy. If it is still listed here 15 s \
+             later: cfgserver forget-proxy {}",
             shell::operand(&first)
         ));
     }

@@ -27,8 +27,9 @@ impl User {
     /// spellings of the same rights differ.
     fn lacks_rights_of(&self, other: &Self) -> bool {
         let has = |rule: &str| self.rights.contains(rule);
+        let has_all_commands = has("+@all") && !self.rights.iter().any(|rule| rule.starts_with('-'));
         let is_granted = |rule: &String| match rule.chars().next() {
-            Some('+') => has(rule) || has("+@all"),
+            Some('+') => has(rule) || has_all_commands,
             Some('~' | '%') => has(rule) || has("~*"),
             Some('&') => has(rule) || has("&*"),
             _ => true,
@@ -155,6 +156,7 @@ mod tests {
             ("~* &* +@all", "~* resetchannels +@all", true),
             ("~shop:* &news -@all +@read", "~* &* +@all", false),
             ("~* +@all -@dangerous", "~* +@all", false),
+            ("~* +@all -@dangerous +info", "~* +@all -@dangerous", true),
         ] {
             let (own, other) = (users(replica), users(primary));
             assert_eq!(

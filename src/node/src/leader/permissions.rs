@@ -236,9 +236,6 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
 fn setups_differ(board: &Board, group: &Group) -> bool {
     let setups = board.setups(group);
     let cannot_log_in = |address: &Address| SetupFault::of_login(group, *address, &setups).is_some();
-    let lacks_rights = setups.get(&group.primary).is_some_and(|primary| {
-        let mut all = setups.values();
-        all.any(|setup| !setup.users_with_fewer_rights(primary).is_empty())
-    });
+    let lacks_rights = !SetupFault::of_rights(group, &board.of_members(group), &setups).is_empty();
     lacks_rights || group.members.keys().any(cannot_log_in) || !board.lacking_logins(group).is_empty()
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::NodeId;
 use cfgserver_model::macros::named_enum;
+use cfgserver_model::ring::{Distribution, KeyHash, RingConfig};
 use serde::{Deserialize, Serialize};
 
 named_enum! {
@@ -32,6 +33,17 @@ impl Fork {
     /// Returns `None` for any other kind of proxy.
     pub fn of(kind: &str) -> Option<Self> {
         [Self::Bdrp, Self::Netease].into_iter().find(|fork| fork.word() == kind)
+    }
+
+    /// Returns why this fork cannot place keys by these rules.
+    pub fn ring_obstacle(self, rules: &RingConfig) -> Option<&'static str> {
+        match self {
+            Self::Bdrp if rules.hash == KeyHash::Crc32a => Some("BDRP does not have the hash crc32a"),
+            Self::Netease if rules.distribution == Distribution::Slot => {
+                Some("NetEase's proxy does not have the distribution slot")
+            }
+            _ => None,
+        }
     }
 
     /// Returns why this fork cannot have such a server.
@@ -109,7 +121,7 @@ fn need(kind: Fork, has_agent: bool, absence: NodeAbsence) -> &'static str {
             "It moves to the next of its sentinels. Update that list in every such proxy, and restart them."
         }
         (Fork::Netease, NodeAbsence::Removal, true) => {
-            "It moves to the next of its sentinels, and its agent updates that list."
+            "It moves to the next of its sentinels. Check that its agent has updated that list."
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_model::{DurationMs, Instant, NodeId, Term};
 
 use crate::proxies::{
-    AGENT_TIMEOUT_MS, COOLDOWN_MS_MAX, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyUpdate, Subscribers,
+    AGENT_TIMEOUT_MS, COOLDOWN_MS_MAX, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyUpdate,
 };
 
 /// Maximum proxies of each kind that a node tracks. Further ones work normally, but are not listed.
@@ -35,8 +35,6 @@ pub struct KnownProxies {
     /// The cluster-wide list of proxies with unreachable agents, as received from the leader, and
     /// when. The next leader gets it from here.
     silent: (Vec<ObservedProxy>, Instant),
-    /// The last known subscribers of every node. A new leader knows none of a node that died before its term.
-    subscribers: Subscribers,
     /// Whether there are changes that the leader has not been sent.
     has_news: bool,
     sent_at: Option<Instant>,
@@ -137,18 +135,9 @@ impl KnownProxies {
             .count()
     }
 
-    pub fn subscribers(&self) -> &Subscribers {
-        &self.subscribers
-    }
-
     /// Applies an update from the leader. Keeps reports that the leader has not been sent yet.
     pub fn apply_update(&mut self, news: ProxyUpdate, now: Instant) {
-        let ProxyUpdate {
-            silent,
-            superseded,
-            subscribers,
-        } = news;
-        self.subscribers.extend(subscribers);
+        let ProxyUpdate { silent, superseded, .. } = news;
         let (sent_at, before) = (self.sent_at.unwrap_or_default(), self.reported.len());
         self.reported
             .retain(|address, (_, at)| *at >= sent_at || !superseded.contains(address));

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{UnroutedReason, UnroutedServer};
 use crate::State;
 use crate::proxies::report::state_word;
-use crate::proxies::{AGENT_TIMEOUT_MS, FORGET_AFTER_MS, Fork, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate};
+use crate::proxies::{AGENT_TIMEOUT_MS, FORGET_AFTER_MS, Fork, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate, Subscribers};
 
 /// How long a permission to restart lasts. A new leader grants none until those of its predecessor
 /// have expired.
@@ -51,6 +51,10 @@ pub struct ProxyRegistry {
     superseded: BTreeMap<NodeId, BTreeSet<String>>,
     /// The nodes that have sent their lists.
     reporting: BTreeSet<NodeId>,
+    /// The subscribers that leaders have announced to this node. Kept across terms.
+    announced: Subscribers,
+    /// The subscribers that their nodes had before a silence or before this term, and that have not been seen since.
+    missing: Subscribers,
 }
 
 /// How well the proxies of a pool can enforce its client allowlist.
@@ -181,6 +185,8 @@ impl ProxyRegistry {
             *self = Self {
                 term,
                 since: now,
+                missing: self.announced.clone(),
+                announced: std::mem::take(&mut self.announced),
                 ..Self::default()
             };
         }
@@ -190,6 +196,7 @@ impl ProxyRegistry {
     /// Merges a node's list of proxies. If several nodes know a proxy, the latest report wins.
     /// Sentinel-aware proxies that the node no longer lists have disconnected.
     pub fn merge(&mut self, node: NodeId, seen: Vec<ObservedProxy>, state: &State, now: Instant) {
+        self.note_missing(node, now);
         self.proxies.retain(|_, known| {
             !(known.lasts_while_listed() && known.node == node) && now.since(known.heard_at) < FORGET_AFTER_MS
         });
@@ -198,6 +205,7 @@ impl ProxyRegistry {
         for proxy in seen {
             self.take_one(node, proxy, state, now);
         }
+        self.drop_returned(node, now);
     }
 
     fn take_one(&mut self, node: NodeId, seen: ObservedProxy, state: &State, now: Instant) {
@@ -244,7 +252,8 @@ impl ProxyRegistry {
         };
         let behind_since = behind.map(|(name, _)| (name.clone(), since(name))).collect_map();
         let has_restarted = |(versions, _): &(BTreeMap<PoolName, Revision>, Instant)| {
-            report.state == ProxyState::Runs && *versions != report.pools
+            let has_waited = before.is_some_and(|known| known.report.state == ProxyState::Waits);
+            report.state == ProxyState::Runs && (has_waited || *versions != report.pools)
         };
         if self.restarts.get(&address).is_some_and(has_restarted) {
             self.restarts.remove(&address);
@@ -290,10 +299,7 @@ impl ProxyRegistry {
     /// Removes a proxy that an operator declares gone for good. Returns whether it was known. Its
     /// next report registers it again. A subscriber of a node that no longer reports is named by its host.
     pub fn forget(&mut self, address: &str, now: Instant) -> bool {
-        let before = self.proxies.len();
-        self.proxies
-            .retain(|_, known| !(known.is_sentinel_aware() && known.is_gone(now) && known.host() == address));
-        let was_subscriber = self.proxies.len() < before;
+        let was_subscriber = self.forget_subscribers(address, now);
         let is_known = self
             .proxies
             .get(address)

@@ -204,7 +204,7 @@ pub struct ProxyUpdate {
     pub silent: Vec<ObservedProxy>,
     /// Proxies that now report to another node, or that an operator has removed.
     pub superseded: BTreeSet<String>,
-    /// The subscribers of the nodes that have reported to this leader.
+    /// The subscribers of all nodes, as far as the leader knows them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub subscribers: Subscribers,
 }

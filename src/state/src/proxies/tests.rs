@@ -542,6 +542,20 @@ fn a_subscription_belongs_to_an_agent_of_its_kind_on_its_host() {
 }
 
 #[test]
+fn each_fork_lacks_a_rule_that_the_other_has() {
+    let rules = RingConfig {
+        distribution: cfgserver_model::ring::Distribution::Slot,
+        ..RingConfig::default()
+    };
+    assert!(Fork::Netease.ring_obstacle(&rules).is_some() && Fork::Bdrp.ring_obstacle(&rules).is_none());
+    let rules = RingConfig {
+        hash: cfgserver_model::ring::KeyHash::Crc32a,
+        ..RingConfig::default()
+    };
+    assert!(Fork::Netease.ring_obstacle(&rules).is_none() && Fork::Bdrp.ring_obstacle(&rules).is_some());
+}
+
+#[test]
 fn a_fork_with_an_old_ring_cannot_be_ignored() {
     let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
     let stock = seen(report(2, ProxyState::Runs, 1), 0);
@@ -557,18 +571,22 @@ fn a_fork_with_an_old_ring_cannot_be_ignored() {
 
 #[test]
 fn the_subscriber_of_a_dead_node_is_remembered_until_an_operator_forgets_it() {
-    let (state, mut registry, mut known) = (State::default(), ProxyRegistry::default(), KnownProxies::default());
-    registry.merge(
-        1,
-        vec![of_fork(Fork::Bdrp, 1, ProxyState::Connected, None)],
-        &state,
-        Instant(0),
-    );
+    let (state, mut registry, mut next) = (State::default(), ProxyRegistry::default(), ProxyRegistry::default());
+    let bdrp = || vec![of_fork(Fork::Bdrp, 1, ProxyState::Connected, None)];
+    let blocks = |registry: &ProxyRegistry, now| registry.without_agent(&pool(), now) == ["10.1.9.1"];
+    registry.merge(1, bdrp(), &state, Instant(0));
     assert!(!registry.forget("10.1.9.1", Instant(0)), "it is connected");
     let later = Instant(60_000);
-    known.apply_update(registry.take_update(2, &state, later), later);
-    assert_eq!(registry.without_agent(&pool(), later), ["10.1.9.1"]);
-    assert!(registry.forget("10.1.9.1", later) && registry.without_agent(&pool(), later).is_empty());
-    known.apply_update(ProxyRegistry::default().take_update(2, &state, later), later);
-    assert_eq!(known.subscribers()[&1].len(), 1, "a new leader knows nothing of node 1");
+    next.note_subscribers(&registry.take_update(2, &state, later).subscribers);
+    assert!(blocks(&registry, later));
+    registry.merge(1, Vec::new(), &state, later);
+    assert!(blocks(&registry, later), "its node is back after a power cut");
+    assert!(registry.forget("10.1.9.1", later) && !blocks(&registry, later));
+
+    let next = next.for_term(8, later);
+    assert!(blocks(next, later), "a new leader has never heard node 1");
+    assert_eq!(next.subscribers(later)[&1].len(), 1);
+    next.merge(3, bdrp(), &state, later);
+    next.merge(3, Vec::new(), &state, later);
+    assert!(!blocks(next, later), "it has moved to node 3, and was stopped");
 }

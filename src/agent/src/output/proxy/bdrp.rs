@@ -10,7 +10,7 @@ use cfgserver_model::{Address, DurationMs, Instant};
 
 use super::ManagedProxy;
 use crate::RoutingTable;
-use crate::config::PaceConfig;
+use crate::config::{PaceConfig, ProxyKind};
 use crate::output::plan::{OutputPlan, ServerDifference};
 
 /// How long BDRP may take to record a switch in its file. One that has not by then has lost its node.
@@ -92,16 +92,22 @@ impl ReadListRepair {
 }
 
 impl ManagedProxy {
-    /// Gives BDRP a moment to follow the table's switches by itself.
-    pub(super) async fn await_own_switches(&self, table: &RoutingTable) {
+    /// Gives BDRP a moment to follow the table's switches by itself. Returns whether it has waited.
+    pub(in crate::output) async fn await_own_switches(&self, table: &RoutingTable) -> bool {
+        if self.proxy.kind != ProxyKind::Bdrp || self.is_to_be_started() {
+            return false;
+        }
         let since = self.clock.now();
         let is_behind = || {
             let plan = self.present().and_then(|present| self.plan(present.as_ref(), table));
             plan.is_ok_and(|plan| plan.differences.values().any(|one| *one == ServerDifference::Primary))
         };
+        let mut has_waited = false;
         while self.clock.now().since(since) < FOLLOW_MS && is_behind() {
             tokio::time::sleep(FOLLOW_POLL_INTERVAL).await;
+            has_waited = true;
         }
+        has_waited
     }
 
     /// Checks that BDRP has not overwritten the new config. That happens if BDRP handles a failover

@@ -42,7 +42,7 @@ pub(super) struct Cluster {
     pub(super) samples: BTreeMap<GroupName, Result<GroupSample, String>>,
     pub(super) old_proxies: Vec<String>,
     pub(super) ejecting_proxies: Vec<String>,
-    pub(super) forks: BTreeMap<cfgserver_state::proxies::Fork, String>,
+    pub(super) forks: BTreeMap<String, cfgserver_state::proxies::Fork>,
     pub(super) outrunning_proxies: Vec<String>,
     pub(super) client_lists: AllowlistSupport,
     /// Of all primaries.

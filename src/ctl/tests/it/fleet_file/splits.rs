@@ -195,9 +195,9 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
     assert!(cluster.refusal(&accepted).1.contains("proxy 10.9.0.1 has no agent"));
     cluster.old_proxies.clear();
     assert_eq!(cluster.plan(&accepted).0.refused, []);
-    cluster.forks.insert(Fork::Bdrp, "10.9.0.4:22121".to_owned());
+    cluster.forks.insert("10.9.0.4:22121".to_owned(), Fork::Bdrp);
     assert_eq!(cluster.plan(&accepted).0.refused, []);
-    cluster.forks.insert(Fork::Netease, "10.9.0.5:22121".to_owned());
+    cluster.forks.insert("10.9.0.5:22121".to_owned(), Fork::Netease);
     let (_, text) = cluster.refusal(&accepted);
     assert!(text.contains("proxy 10.9.0.5:22121 could not load pool p"), "{text}");
     cluster.forks.clear();

@@ -14,7 +14,7 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data, record_resync};
 use crate::planner::safety::identity::{of_group_lineage, related, same_replid};
 use crate::planner::stages::no_failover;
-use crate::planner::{Ineligible, PlannerInput, PlannerState, host_names, maintenance};
+use crate::planner::{Ineligible, PlannerInput, PlannerState, adopt, host_names, maintenance};
 
 /// How long to wait for fresh INFO of the replicas.
 const FRESH_WITHIN_MS: DurationMs = 500;
@@ -160,6 +160,12 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
         builder.wake_by(deadline);
         return true;
     }
+    if let Some(successor) = promoted_meanwhile(builder) {
+        if let Some(command) = adopt::adopt(builder, successor) {
+            builder.propose(command);
+        }
+        return true;
+    }
     let selection = select(
         builder.input,
         builder.state,
@@ -175,6 +181,17 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
         None => no_failover::open(builder, FailoverKind::Emptied, candidate, run_id),
     }
     true
+}
+
+/// Returns the replica that an operator promoted while the primary was down and no leader could adopt it, if it has all that the
+/// primary came back with.
+fn promoted_meanwhile(builder: &PlanBuilder<'_>) -> Option<Address> {
+    let returned = builder.state.suspect_primary.as_ref().filter(|returned| returned.is_restarted)?;
+    match returned.began_with {
+        InitialData::AtMost(_) | InitialData::Blank => adopt::promoted_from(builder, 0),
+        InitialData::Until(saved) => adopt::promoted_from(builder, saved),
+        InitialData::Unknown => None,
+    }
 }
 
 /// Whether a connected replica has more data than the suspect primary.

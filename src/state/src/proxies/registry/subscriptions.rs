@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{CollectMap, Instant};
+use cfgserver_model::{CollectMap, Instant, NodeId};
 
 use super::{ProxyRegistry, RegisteredProxy};
-use crate::proxies::{Fork, ProxyReport, Subscriber, Subscribers};
+use crate::proxies::{Fork, ProxyReport, ProxyState, Subscriber, Subscribers};
 
 /// Returns the host of an address. The port of a subscription changes with each connection.
 pub(super) fn host_of(address: &str) -> String {
@@ -29,11 +29,19 @@ impl RegisteredProxy {
         source.unwrap_or_else(|| host_of(&self.report.address))
     }
 
+    /// Returns the address that its agent reports, or else its host.
+    fn name(&self) -> String {
+        if self.is_sentinel_aware() {
+            return self.host();
+        }
+        self.report.address.clone()
+    }
+
     /// Whether the proxy follows the switches of a pool's groups by itself, and the cluster cannot know with which ring. BDRP
     /// names no groups when it subscribes.
     fn hides_its_ring(&self, pool: &PoolName) -> bool {
         match self.fork() {
-            Some(Fork::Bdrp) => self.report.pools.is_empty(),
+            Some(Fork::Bdrp) => self.report.pools.is_empty() && self.report.state != ProxyState::Fails,
             _ => self.is_sentinel_aware() && self.report.pools.contains_key(pool),
         }
     }
@@ -78,29 +86,34 @@ impl ProxyRegistry {
         matched
     }
 
-    /// Returns the hosts of the Sentinel-aware proxies that use a pool, or may, and whose ring no agent reports. They would follow
-    /// a split with their old ring, and write half of the keys to the wrong group.
+    /// Returns the Sentinel-aware proxies that use a pool, or may, and whose ring no agent reports, as [`Self::forget`] takes them.
+    /// They would follow a split with their old ring, and write half of the keys to the wrong group.
     pub fn without_agent(&self, pool: &PoolName, now: Instant) -> Vec<String> {
         let matched = self.subscriptions_of_agents(now);
         let unknown = self.proxies.values();
         let unknown =
             unknown.filter(|known| known.hides_its_ring(pool) && !matched.contains(known.report.address.as_str()));
-        Vec::from_iter(BTreeSet::from_iter(unknown.map(RegisteredProxy::host)))
+        let mut names = BTreeSet::from_iter(unknown.map(RegisteredProxy::name));
+        let missing = self.missing.values().flatten();
+        let missing = missing.filter(|one| one.kind == Fork::Bdrp && !one.has_agent);
+        names.extend(missing.map(|one| one.host.clone()));
+        Vec::from_iter(names)
     }
 
-    /// Returns the address of one proxy of each fork whose agent tracks a pool.
-    pub fn forks(&self, pool: &PoolName) -> BTreeMap<Fork, String> {
+    /// Returns the forks whose agents track a pool, by address.
+    pub fn forks(&self, pool: &PoolName) -> BTreeMap<String, Fork> {
         let agents = self.proxies.values();
         let agents = agents.filter(|known| !known.is_sentinel_aware() && known.report.pools.contains_key(pool));
         agents
-            .filter_map(|known| Some((known.fork()?, known.report.address.clone())))
+            .filter_map(|known| Some((known.report.address.clone(), known.fork()?)))
             .collect_map()
     }
 
-    /// Returns the subscribers of each node that has reported in this term. Those of a node that has died since are kept.
+    /// Returns the subscribers of each node, including those that it had when it died.
     pub fn subscribers(&self, now: Instant) -> Subscribers {
         let matched = self.subscriptions_of_agents(now);
         let mut all: Subscribers = self.reporting.iter().map(|node| (*node, BTreeSet::new())).collect_map();
+        all.extend(self.missing.clone());
         for known in self.proxies.values().filter(|known| known.is_sentinel_aware()) {
             let Some(kind) = known.fork() else { continue };
             all.entry(known.node).or_default().insert(Subscriber {
@@ -110,6 +123,52 @@ impl ProxyRegistry {
             });
         }
         all
+    }
+
+    /// Stores a leader's announcement, for this node's own term and for times without a leader.
+    pub fn note_subscribers(&mut self, subscribers: &Subscribers) {
+        self.announced.extend(subscribers.clone());
+    }
+
+    pub fn announced_subscribers(&self) -> &Subscribers {
+        &self.announced
+    }
+
+    /// Keeps the subscribers of a node that reports again after a silence. BDRP does not notice a power cut of its node's host.
+    pub(super) fn note_missing(&mut self, node: NodeId, now: Instant) {
+        let is_gone = |known: &RegisteredProxy| known.node == node && known.is_sentinel_aware() && known.is_gone(now);
+        if self.proxies.values().any(is_gone) {
+            let before = self.subscribers(now).remove(&node).unwrap_or_default();
+            self.missing.insert(node, before);
+        }
+    }
+
+    /// Drops the missing subscribers that the list of `node` accounts for: BDRP once it has subscribed again, and NetEase's proxy,
+    /// which finds another node by itself, once its own node reports.
+    pub(super) fn drop_returned(&mut self, node: NodeId, now: Instant) {
+        if self.missing.values().all(BTreeSet::is_empty) {
+            return;
+        }
+        let is_subscribed =
+            |known: &&RegisteredProxy| known.fork() == Some(Fork::Bdrp) && known.is_sentinel_aware() && !known.is_gone(now);
+        let hosts = BTreeSet::from_iter(self.proxies.values().filter(is_subscribed).map(RegisteredProxy::host));
+        for (former, subscribers) in &mut self.missing {
+            subscribers.retain(|one| match one.kind {
+                Fork::Bdrp => !hosts.contains(&one.host),
+                Fork::Netease => *former != node,
+            });
+        }
+    }
+
+    /// Forgets the subscribers on a host that no running node lists. Returns whether there were any.
+    pub(super) fn forget_subscribers(&mut self, host: &str, now: Instant) -> bool {
+        let before = self.subscribers(now);
+        self.proxies
+            .retain(|_, known| !(known.is_sentinel_aware() && known.is_gone(now) && known.host() == host));
+        for subscribers in self.missing.values_mut() {
+            subscribers.retain(|one| one.host != host);
+        }
+        self.subscribers(now) != before
     }
 
     pub fn has_sentinel_aware_proxies(&self) -> bool {
