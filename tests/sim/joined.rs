@@ -3,7 +3,8 @@
 //! ```text
 //! world     who takes the next step, and the faults       server    a primary and its stream; scripts has the relay's scripts
 //! process   a relay with its connections                  clients   writes in both regions, and the rules
-//! histories scripts in place of the drawn steps
+//! histories scripts in place of the drawn steps           restarts  what a side has after a failover or a restart
+//! accidents a second run of each seed, with one accident
 //! ```
 //!
 //! The rules:
@@ -19,12 +20,16 @@
 //! 9. The counter of a rate limiter, which its first hit gives a time, never outlives its window.
 //! 10. Users of a presence set whom only one side writes are there as that side left them.
 //! 11. Writes that are far apart in time give the value of a single Redis, whichever side decides: see `symmetry`.
+//! 12. After a single accident, no operator is asked.
+//! 13. After a single accident, no write that is reported as lost is on either side.
 //!
 //! After a loss of data or notes, 4, 5, 8 and 10 are not judged; after a flush, 9; after a second loss, 2 only for later writes.
 
+mod accidents;
 mod clients;
 mod histories;
 mod process;
+mod restarts;
 mod scripts;
 mod server;
 mod symmetry;
@@ -72,6 +77,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
 
 const GOALS: &[&str] = &[
     "backlog: read a second time",
+    "batch: read from an archive",
     "big key: members listed",
     "big key: ordered",
     "decider: handed over",
@@ -83,7 +89,10 @@ const GOALS: &[&str] = &[
     "loss: further",
     "mark: restored",
     "operator: asked",
+    "restart: from a snapshot",
+    "restart: promoted from a snapshot",
     "restart: with all data",
+    "restart: with an older file",
     "write: lost against a younger one",
     "write: stranded",
 ];
@@ -91,7 +100,11 @@ const GOALS: &[&str] = &[
 fn run(seed: u64, story: Story) -> Run {
     let mut world = World::new(seed, story);
     Run {
-        result: panics::catch(|| world.run().and_then(|()| symmetry::check(seed, &mut world.story))),
+        result: panics::catch(|| {
+            world.run()?;
+            symmetry::check(seed, &mut world.story)?;
+            accidents::check(seed, &mut world)
+        }),
         fingerprint: vec![world.chance.next()],
         coverage: world.coverage,
         story: world.story.into_lines(),

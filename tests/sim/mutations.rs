@@ -67,6 +67,9 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::OlderWriteWins
             | Mutation::NewerWritesNotRepeated
             | Mutation::ExpiryPassedOn
+            | Mutation::RecordedForksIgnored
+            | Mutation::OutdatedFileDecides
+            | Mutation::WholeHistoryReported
             | Mutation::CopiedFromEmptySide,
         ) => (simulator == Kind::Joined).then_some(20_000),
         (

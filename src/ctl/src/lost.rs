@@ -90,6 +90,9 @@ async fn joined_pools(nodes: &ClusterClient) -> Vec<JoinedRow> {
 }
 
 fn outdated_line(lost: &SupersededWrites) -> String {
+    if lost.is_unknown {
+        return format!("writes may have been lost: {}", lost.fault);
+    }
     let (
         writes,
         SupersededWrites {
@@ -169,6 +172,9 @@ async fn json(
         }
     }
     reports.extend(outdated.into_iter().map(|lost| {
+        if lost.is_unknown {
+            return serde_json::json!({ "group": lost.group, "at": lost.at, "unknown": lost.fault, "outdated": true, "keeper": lost.keeper });
+        }
         serde_json::json!({ "group": lost.group, "at": lost.at, "writes": lost.writes, "outdated": true, "keeper": lost.keeper, "keeper-file": lost.file })
     }));
     say_sanitized(&format!("{}\n", serde_json::to_string_pretty(&reports)?));

@@ -121,6 +121,12 @@ listed_enum! {
         ExpiryPassedOn,
         /// A decider that has lost its mark continues to act as the decider.
         CopiedFromEmptySide,
+        /// A relay knows only the fork that Redis still shows.
+        RecordedForksIgnored,
+        /// A side that has restarted from an outdated append-only file does not get its later writes back.
+        OutdatedFileDecides,
+        /// A history that a side has left is reported as lost from its first byte.
+        WholeHistoryReported,
         /// The primary's `min-replicas-to-write` is lowered, and the log still says that it is in force.
         LoweredWithoutCommit,
         /// The primary keeps its `min-replicas-to-write` when its replicas are gone.

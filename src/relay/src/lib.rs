@@ -9,7 +9,8 @@
 //! start    both marks -> decider and start offsets          mark     replication progress, stored in a key on each side
 //! units    commands -> transactions, expiries identified    signal   in-band messages; noter produces the notes
 //! relay    units of both streams -> batches, copy requests  batch    batches, copy requests and their Lua scripts
-//! unfit    commands that are unsafe in joined pools   stranded writes that only a keeper's archive has
+//! unfit    commands that are unsafe in joined pools         stranded writes that only a keeper's archive has
+//! history  how much of earlier histories a side has         after_fork  the first writes that it has lost
 //! ```
 //!
 //! `cfgserver_keeper` runs the relay, and `cfgserver_state` records which pools are joined.
@@ -17,8 +18,10 @@
 //! This crate is pure: it must not use clocks, sockets, disks, tasks or random numbers.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines
 
+mod after_fork;
 mod batch;
 mod filter;
+mod history;
 mod mark;
 mod noter;
 mod relay;
@@ -30,16 +33,18 @@ mod touched;
 mod unfit;
 mod units;
 
+pub use after_fork::WritesAfterFork;
 pub use batch::{
     APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, Batch, BatchStep, CLAIM_SCRIPT, COPY_SCRIPT, COUNT_BIG_KEYS_SCRIPT,
     CopyRequest, DIGEST_SCRIPT, ExpiryLookup, FieldStep, KeyDump, LOOKUP_SCRIPT, MEMBER_TYPES, MEMBERS_SCRIPT,
     MemberValue, RESTORE_MARK_SCRIPT, script_with_limits,
 };
+pub use history::SideHistory;
 pub use mark::{BatchStamp, FillMode, RelayMark};
 pub use noter::{FieldExpiryStyle, KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes};
 pub use relay::{BigKey, Conflict, Relay, RelayCounters, RelayExit, RelayLimits, RelayOrder, RelaySide};
 pub use signal::{KeyExpiry, RelaySignal, SIGNAL_CHANNEL, StreamNote};
-pub use start::{DesiredRoles, ObservedSide, StartPlan, UndecidedError};
+pub use start::{DesiredRoles, ObservedSide, SideLosses, StartPlan, UndecidedError};
 pub use stranded::{StrandedRange, StrandedWrites};
 pub use unfit::{BIG_KEYS_REASON, incompatibilities};
 pub use units::{StreamItem, StreamUnit, UnitAssembler};

@@ -119,6 +119,12 @@ impl RelayMark {
         })
     }
 
+    /// Whether this mark is from before one that the other side's mark confirms, so that its side has gone back in time. Offsets are
+    /// comparable only between two fills, because a stream that begins anew causes one.
+    pub(crate) fn is_outdated_by(&self, other: &Self) -> bool {
+        self.fill_generation == other.fill_generation && self.applied < other.confirmed
+    }
+
     pub fn text(&self) -> Bytes {
         self.to_string().into()
     }

@@ -27,7 +27,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_state::keepers::ReplicationIds;
 use flights::{InFlightQueue, InFlightUnit, OutgoingItem, WriteOrigin};
 use lookups::ExpiryTimes;
 use outbox::Outbox;
@@ -36,7 +35,9 @@ use scout::{PartlyLostBatch, UnitClassifier};
 use unsettled::UnsettledKeys;
 pub use unsettled::{BigKey, Conflict};
 
+use super::after_fork::WritesAfterFork;
 use super::batch::{Batch, CopyRequest, ExpiryLookup, KeyDump};
+use super::history::SideHistory;
 use super::mark::{FillMode, RelayMark};
 use super::signal::RelaySignal;
 use super::start::StartPlan;
@@ -128,9 +129,9 @@ pub struct RelayCounters {
 pub struct Relay {
     limits: RelayLimits,
     now_ms: u64,
-    /// Replication ids of the decider and the follower. `first` has their initial marks, in the
+    /// The histories of the decider and the follower. `first` has their initial marks, in the
     /// same order.
-    ids: [ReplicationIds; 2],
+    histories: [SideHistory; 2],
     first: [RelayMark; 2],
     to_decider: Outbox,
     to_follower: Outbox,
@@ -151,8 +152,9 @@ pub struct Relay {
     scout_lag: (u64, u64),
     flights: InFlightQueue,
     follower_times: Timeline,
-    /// The batch that the decider has partly lost in a failover, if any.
-    straddled: Option<PartlyLostBatch>,
+    /// The batches that the decider has partly lost, at most one for each fork.
+    straddled: Vec<PartlyLostBatch>,
+    after_fork: Option<WritesAfterFork>,
     /// Writes that only a keeper had. They join the unit of this relay's first mark, which ends at `stranded_end`.
     stranded: Vec<OutgoingItem>,
     stranded_end: Option<u64>,
@@ -235,11 +237,12 @@ impl Relay {
             began_at: None,
             emptied_at: 0,
             has_flushed: start.flushes,
-            scout: UnitClassifier::new(decider.confirmed),
+            scout: UnitClassifier::new(start.seen),
             scout_lag: (0, 0),
             flights: InFlightQueue::default(),
             follower_times: Timeline::default(),
-            straddled: None,
+            straddled: Vec::new(),
+            after_fork: None,
             stranded: Vec::new(),
             stranded_end: None,
             edited_flights: BTreeMap::new(),
@@ -276,7 +279,7 @@ impl Relay {
             is_scanned: false,
             hands_over: false,
             stale_since_ms: None,
-            ids: [start.decider, 1 - start.decider].map(|at| start.ids[at].clone()),
+            histories: [start.decider, 1 - start.decider].map(|at| start.histories[at].clone()),
             first: [decider, follower],
         }
     }
@@ -285,6 +288,11 @@ impl Relay {
     pub fn deliver_stranded(&mut self, side: RelaySide, writes: StrandedWrites) {
         let item = |(write, at_ms, expiry)| OutgoingItem::Write(write, WriteOrigin::Stranded { side, at_ms, expiry });
         self.stranded.extend(writes.finish().map(item));
+    }
+
+    /// Takes the writes of [`StartPlan::after_fork`]. Must be called before the first unit.
+    pub fn set_writes_after_fork(&mut self, writes: WritesAfterFork) {
+        self.after_fork = Some(writes);
     }
 
     /// Whether the decider may still lack writes of [`Relay::deliver_stranded`].

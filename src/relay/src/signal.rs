@@ -70,6 +70,9 @@ pub enum RelaySignal {
     Differs(Bytes),
     /// A write of the follower failed on the decider, so a copy will undo it.
     Failed(Vec<Bytes>),
+    /// A write of the decider that the follower has not applied, because its key's expiry time was unknown. A copy brings its effect,
+    /// but only a command can be sent back to a decider that has lost it.
+    Withheld(Vec<Bytes>),
     /// The command with this name is not allowed in scripts.
     Unsupported(Bytes),
     /// The expiry time that a command set on this key had already passed.
@@ -98,6 +101,7 @@ impl RelaySignal {
         Some(match text.first()? {
             b'x' => Self::Differs(key()),
             b'r' => Self::Failed(counted_words(key())?),
+            b'p' => Self::Withheld(counted_words(key())?),
             b'u' => Self::Unsupported(key()),
             b'g' => Self::Gone(key()),
             b'd' => Self::Deleted(key()),
@@ -144,6 +148,7 @@ impl RelaySignal {
         match self {
             Self::Differs(key) => with_key(b"x", key),
             Self::Failed(words) => with_key(b"r", &with_lengths(words)),
+            Self::Withheld(words) => with_key(b"p", &with_lengths(words)),
             Self::FieldsGone(key, fields) => with_key(b"h", &with_lengths([key].into_iter().chain(fields))),
             Self::Removed(key, time) => with_key(b"w", &with_lengths([key, &time.0.to_string().into()])),
             Self::InUse => Bytes::from_static(b"k"),

@@ -9,13 +9,19 @@
 //! | an operator has asked to empty both sides | both are emptied with their first marks, then as without marks |
 //! | no marks | fill the side that an operator has named, or an empty one |
 //! | writes of one side cannot be read any more | that side decides, receives the other side's writes, and fills it |
-//! | that side has also gone back in time, or it is true of both | the region that has taken over fills the other; otherwise an operator is asked |
+//! | that side has gone back in time | the same: the other side's stream also has the writes that it has lost |
+//! | that stream cannot bring it up to date, as after a fill | it follows, sends the writes of its new stream, and is filled |
+//! | writes of both sides cannot be read any more | the region that has taken over fills the other; otherwise an operator is asked |
+
+mod losses;
+
+use std::ops::Range;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_state::keepers::ReplicationIds;
+pub use losses::SideLosses;
 
+use super::history::SideHistory;
 use super::mark::{BatchStamp, FillMode, RelayMark};
-use super::stranded::StrandedRange;
 
 /// The state of one side when a relay starts. The relay claims the first side, then the second,
 /// then verifies that it still holds the first; otherwise the two marks could be from before and
@@ -23,7 +29,9 @@ use super::stranded::StrandedRange;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedSide {
     pub mark: Option<RelayMark>,
-    pub ids: ReplicationIds,
+    pub history: SideHistory,
+    /// If its stream [was interrupted](SideHistory::is_interrupted_since), the offset after which the new one begins, if that is known.
+    pub stream_start: Option<u64>,
     /// Current offset of the side's replication stream.
     pub head: u64,
     /// Keepers have the side's stream only after this offset.
@@ -59,32 +67,17 @@ pub struct StartPlan {
     pub marks: [RelayMark; 2],
     /// For each side, the offset after which its stream is read.
     pub read_after: [u64; 2],
-    /// The replication ids of each side.
-    pub ids: [ReplicationIds; 2],
+    /// The offset up to which the follower had the decider's writes where its own stream is first read.
+    pub seen: u64,
+    pub histories: [SideHistory; 2],
     /// The first marks are written after this time. A partition can put seconds between them and
     /// the relay's first step.
     pub planned_ms: u64,
     /// Whether each side is emptied together with its first mark.
     pub flushes: bool,
-    /// For each side, where to look for writes that it has lost before the other side had them.
-    pub stranded: [Option<StrandedRange>; 2],
-}
-
-/// Returns the highest offset, at most `offset`, that a side shares with history `id`. `None` if
-/// the side does not know that history.
-pub(super) fn shared_until(ids: &ReplicationIds, id: &str, offset: u64) -> Option<u64> {
-    match &ids.former {
-        _ if ids.id == id => Some(offset),
-        Some((former, next)) if former == id => Some(offset.min(next.saturating_sub(1))),
-        _ => None,
-    }
-}
-
-impl RelayMark {
-    /// Whether the other side, which has these ids, knows the history that this mark counts in.
-    pub fn refers_to(&self, ids: &ReplicationIds) -> bool {
-        shared_until(ids, &self.id, self.applied).is_some()
-    }
+    pub losses: [SideLosses; 2],
+    /// Where an archive has the writes that the decider has lost, and that the follower has applied.
+    pub after_fork: Option<(String, Range<u64>)>,
 }
 
 /// Where forwarding of one side's writes can resume.
@@ -99,37 +92,18 @@ enum ResumePoint {
 /// Chooses the decider when both sides have all data up to their marks. A fill must not overwrite
 /// writes that cannot be forwarded first; `None` if that is unavoidable and no operator has taken a
 /// side.
-fn choose_decider(last: usize, wished: usize, rests: [ResumePoint; 2], marks: [&RelayMark; 2]) -> Option<usize> {
-    let source = match [last, 1 - last].map(|at| matches!(rests[at], ResumePoint::After(_))) {
+fn choose_decider(last: usize, wished: usize, rests: [ResumePoint; 2]) -> Option<usize> {
+    match [last, 1 - last].map(|at| matches!(rests[at], ResumePoint::After(_))) {
         [_, true] => Some(last),
         [true, false] => Some(1 - last),
-        [false, false] => None,
-    };
-    // A side that restarted from an older file cannot be the source: nothing shows which of its own writes it lost.
-    let is_rolled_back = |at: usize| rests[at] == ResumePoint::Unknown && marks[at].applied < marks[1 - at].confirmed;
-    source
-        .filter(|at| !is_rolled_back(*at))
-        .or((wished != last).then_some(wished))
+        [false, false] => (wished != last).then_some(wished),
+    }
 }
 
-/// Returns where the history continues that `side` has left, if `other`, with this mark, was still reading it.
-fn stranded_range(side: &ObservedSide, other: &ObservedSide, mark: &RelayMark) -> Option<StrandedRange> {
-    let (id, kept, is_known) = match (shared_until(&side.ids, &mark.id, u64::MAX), &side.ids.former) {
-        (Some(u64::MAX), _) => return None,
-        (Some(fork), _) => (&mark.id, fork, true),
-        (None, _) if side.mark.is_none() => (&mark.id, 0, true),
-        // It has left two histories since. Offsets continue, so a later fork is in one that the other side has never read.
-        (None, Some((former, next))) if *next > mark.applied + 1 => (former, next - 1, true),
-        (None, Some(_)) => (&mark.id, 0, false),
-        // It has restarted from an append-only file, which does not show where it ends.
-        (None, None) => return None,
-    };
-    let is_intact = |own: &RelayMark| shared_until(&other.ids, &own.id, u64::MAX) == Some(u64::MAX);
-    Some(StrandedRange {
-        id: id.clone(),
-        after: mark.applied.max(kept),
-        may_deliver: is_known && side.mark.as_ref().is_none_or(is_intact),
-    })
+/// Returns the history and range of the writes that the decider has lost, and that the follower with this mark has applied.
+fn after_fork(decider: &ObservedSide, follower: &RelayMark) -> Option<(String, Range<u64>)> {
+    let fork = decider.history.shared_until(&follower.id, follower.applied)?;
+    (fork < follower.applied).then(|| (follower.id.clone(), fork..follower.applied))
 }
 
 impl StartPlan {
@@ -148,27 +122,41 @@ impl StartPlan {
         let marks = [0, 1].map(|at| sides[at].mark.as_ref().filter(|mark| mark.epoch == epoch));
         let highest = |of: fn(&RelayMark) -> u64| marks.iter().flatten().map(|mark| of(mark)).max().unwrap_or(0);
         let (mut term, mut fills) = (highest(|mark| mark.term), highest(|mark| mark.fill_generation));
-        let is_whole =
-            |at: usize| marks[at].is_some_and(|mark| mark.filling == FillMode::No && mark.fill_generation == fills);
+        let is_interrupted =
+            [0, 1].map(|at| marks[1 - at].is_some_and(|mark| sides[at].history.is_interrupted_since(&mark.id)));
         let rests = [0, 1].map(|at| {
             let (side, mark) = (&sides[at], marks[1 - at]);
-            match mark.and_then(|mark| shared_until(&side.ids, &mark.id, mark.applied)) {
+            match mark.and_then(|mark| side.history.shared_until(&mark.id, mark.applied)) {
+                Some(_) if is_interrupted[at] => ResumePoint::Gone,
                 Some(applied) if applied > side.head => ResumePoint::Unknown,
                 Some(applied) if applied < side.retained_after => ResumePoint::Gone,
                 Some(applied) => ResumePoint::After(applied),
                 None => ResumePoint::Unknown,
             }
         });
+        // Whether a side has gone back in time, and the other side's stream cannot bring it up to date: that does not reach back so far,
+        // or is of a history whose relation to the side's snapshot is unknown.
+        let is_beyond_repair = |at: usize, own: &RelayMark| {
+            let (fork, Some(other)) = (sides[at].history.last_fork(), marks[1 - at]) else {
+                return false;
+            };
+            let is_too_old = is_interrupted[at] && !matches!(rests[1 - at], ResumePoint::After(_));
+            // Offsets continue across a fork, unless the data is from an append-only file.
+            let is_unrelated = rests[at] == ResumePoint::Unknown && fork > own.confirmed;
+            own.is_outdated_by(other) && (is_too_old || is_unrelated) || is_unrelated && other.applied > fork
+        };
+        let is_whole = |at: usize| {
+            let is_filled = |own: &RelayMark| own.filling == FillMode::No && own.fill_generation == fills;
+            marks[at].is_some_and(|own| is_filled(own) && !is_beyond_repair(at, own))
+        };
         let newest = (0..2).filter_map(|at| Some((at, marks[at].filter(|mark| mark.term == term)?)));
         let last = newest
             .map(|(at, mark)| if mark.is_decider { at } else { 1 - at })
             .next();
-        let by_marks = last.and_then(|last| match marks {
-            [Some(one), Some(other)] if is_whole(0) && is_whole(1) => {
-                choose_decider(last, wish.decider, rests, [one, other])
-            }
-            _ if defects::is_on(Mutation::CopiedFromEmptySide) => Some(last),
-            _ => [last, 1 - last].into_iter().find(|at| is_whole(*at)),
+        let by_marks = last.and_then(|last| match is_whole(0) && is_whole(1) {
+            true => choose_decider(last, wish.decider, rests),
+            false if defects::is_on(Mutation::CopiedFromEmptySide) => Some(last),
+            false => [last, 1 - last].into_iter().find(|at| is_whole(*at)),
         });
         let decider = match by_marks {
             Some(decider) => decider,
@@ -183,22 +171,42 @@ impl StartPlan {
         };
         let follower = 1 - decider;
         term += u64::from(last != Some(decider));
+        let is_unread = |at: usize| {
+            let is_unknown = |mark: &RelayMark| sides[at].history.shared_until(&mark.id, 0).is_none();
+            is_interrupted[at] || marks[1 - at].is_some_and(is_unknown)
+        };
+        let is_refilled = [0, 1].map(|at| is_unread(at) && marks[at].is_some() && !is_whole(at) && is_whole(1 - at));
+        let stream_start = |at: usize| {
+            let side = &sides[at];
+            let start = match is_interrupted[at] {
+                true => side.stream_start,
+                false => Some(side.history.last_fork()),
+            };
+            start.filter(|start| *start >= side.retained_after).unwrap_or(side.head)
+        };
         let applied = [0, 1].map(|at| match rests[at] {
             ResumePoint::After(applied) if marks[decider].is_some() => applied,
+            _ if is_refilled[at] => stream_start(at),
             _ => sides[at].head,
         });
         let mut first = [0, 1].map(|at| {
             let old = marks[at].filter(|_| matches!(rests[1 - at], ResumePoint::After(_)));
-            let confirmed = marks[at].filter(|_| rests[at] != ResumePoint::Unknown || marks[1 - at].is_none());
+            let confirmed = match marks[at] {
+                // Read the decider's new writes, so that the older ones which it gets back do not replace them.
+                _ if is_interrupted[at] && at == decider => stream_start(at),
+                _ if is_interrupted[at] => u64::MAX,
+                Some(old) if rests[at] != ResumePoint::Unknown || marks[1 - at].is_none() => old.confirmed,
+                _ => u64::MAX,
+            };
             RelayMark {
                 stamp: BatchStamp { relay, batch: 1 },
                 epoch,
                 term,
                 is_decider: at == decider,
-                id: sides[1 - at].ids.id.clone(),
+                id: sides[1 - at].history.id.clone(),
                 applied: applied[1 - at],
                 conflicts_checked: old.map_or(u64::MAX, |old| old.conflicts_checked).min(applied[1 - at]),
-                confirmed: confirmed.map_or(u64::MAX, |old| old.confirmed).min(applied[at]),
+                confirmed: confirmed.min(applied[at]),
                 ..RelayMark::default()
             }
         });
@@ -240,13 +248,23 @@ impl StartPlan {
         first.iter_mut().for_each(|mark| mark.fill_generation = fills);
         let mut behind = [0, 1].map(|at| first[at].confirmed);
         behind[decider] = readable(decider, behind[decider], u64::MAX).min(first[follower].conflicts_checked);
-        let ids = sides.each_ref().map(|side| side.ids.clone());
+        let losses = [0, 1].map(|at| match marks[1 - at].filter(|_| !flushes) {
+            Some(mark) => SideLosses::of(&sides[at], &sides[1 - at], mark, is_refilled[at]),
+            None => SideLosses::default(),
+        });
+        // The follower's last batches are of the former stream, which ends before the new one begins.
+        let has_fork = is_interrupted[decider] && rests[decider] == ResumePoint::Gone;
+        let former = marks[decider]
+            .filter(|_| has_fork)
+            .map_or(u64::MAX, |old| old.confirmed);
         Ok(Self {
-            stranded: [0, 1].map(|at| stranded_range(&sides[at], &sides[1 - at], marks[1 - at]?).filter(|_| !flushes)),
+            seen: first[decider].confirmed.min(former),
+            losses,
+            after_fork: marks[follower].and_then(|mark| after_fork(&sides[decider], mark)),
             decider,
             marks: first,
             read_after: behind,
-            ids,
+            histories: sides.each_ref().map(|side| side.history.clone()),
             planned_ms: now_ms,
             flushes,
         })
@@ -255,13 +273,20 @@ impl StartPlan {
 
 #[cfg(test)]
 mod tests {
+    use cfgserver_model::RunId;
+    use cfgserver_state::keepers::ReplicationIds;
+
     use super::*;
+
+    fn history(id: &str) -> SideHistory {
+        SideHistory::new(&ReplicationIds::new(id), &RunId::new("process"), &[])
+    }
 
     /// What has happened to a side since the last relay.
     type Event = fn(&mut ObservedSide);
 
     const NOTHING: Event = |_| {};
-    const RESTARTED: Event = |side| side.ids = ReplicationIds::new("new");
+    const RESTARTED: Event = |side| side.history = history("new");
     const HISTORY_EXPIRED: Event = |side| side.retained_after = 1_500;
     const RESTORED: Event = |side| {
         RESTARTED(side);
@@ -281,7 +306,7 @@ mod tests {
             };
             let mut side = ObservedSide {
                 mark: Some(mark),
-                ids: ReplicationIds::new(&at.to_string()),
+                history: history(&at.to_string()),
                 head: 2_000,
                 ..ObservedSide::default()
             };
@@ -303,8 +328,9 @@ mod tests {
             ([RESTARTED, RESTARTED], None, 1),
             ([RESTARTED, HISTORY_EXPIRED], None, 1),
             ([HISTORY_EXPIRED, HISTORY_EXPIRED], None, 1),
-            ([RESTORED, NOTHING], None, 1),
-            ([NOTHING, RESTORED], None, 1),
+            ([RESTORED, NOTHING], Some(0), 0),
+            ([RESTORED, HISTORY_EXPIRED], Some(1), 1),
+            ([NOTHING, RESTORED], Some(1), 1),
         ];
         for (row, (events, alone, after_takeover)) in cases.into_iter().enumerate() {
             let wish = |decider, fill| DesiredRoles {

@@ -71,11 +71,7 @@ impl StrandedWrites {
     /// Returns the writes of clients that were added since the last call. Some wait for a later command, unless `is_last`.
     pub fn take_commands(&mut self, is_last: bool) -> Vec<Vec<Bytes>> {
         let mut commands = Vec::new();
-        while let Some(unit) = self
-            .units
-            .next(0)
-            .or_else(|| self.units.next(u64::MAX * u64::from(is_last)))
-        {
+        while let Some(unit) = self.units.next_archived(is_last) {
             self.take_unit(unit, &mut commands);
         }
         commands
@@ -95,6 +91,10 @@ impl StrandedWrites {
                 }
                 StreamItem::Expiry(key) => {
                     self.expire(&key);
+                    continue;
+                }
+                StreamItem::Write(write) if is_batch => {
+                    self.doubt_expiry(&write);
                     continue;
                 }
                 _ if is_batch => continue,
@@ -135,6 +135,15 @@ impl StrandedWrites {
         }
         (self.count, self.bytes) = (self.count + 1, self.bytes + write.bytes());
         self.writes.push(Some((write, end)));
+    }
+
+    /// A write of the other side may have created a key again that these writes had deleted, and with an expiry time.
+    fn doubt_expiry(&mut self, write: &WriteCommand) {
+        for key in write.keys() {
+            if let Some(history) = self.keys.get_mut(&key[..]) {
+                history.expiry.take_if(|expiry| *expiry == KeyExpiry::NEVER);
+            }
+        }
     }
 
     fn forget(&mut self, key: &[u8]) {

@@ -259,6 +259,11 @@ impl UnitAssembler {
         });
     }
 
+    /// Returns the next unit of an archived stream, where waiting brings no note. Some wait for a later command, unless `is_last`.
+    pub(crate) fn next_archived(&mut self, is_last: bool) -> Option<StreamUnit> {
+        self.next(0).or_else(|| self.next(u64::MAX * u64::from(is_last)))
+    }
+
     /// Returns the next complete unit, unless it is still waiting for a note.
     pub fn next(&mut self, now_ms: u64) -> Option<StreamUnit> {
         let (first, last) = (self.held.front()?, self.held.back()?);

@@ -97,10 +97,12 @@ impl Entry {
 /// | 7 | [`StateHeader::protected`](crate::StateHeader::protected) |
 /// | 8 | [`Member::files`], [`FailoverKind::Exited`], [`Failover::gap_ms`](cfgserver_model::Failover::gap_ms) |
 /// | 9 | `confirming-replicas`, [`Command::Durability`] |
-/// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults), [`SharedSetting::ProtectLocal`] |
+/// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults), [`SharedSetting::ProtectLocal`], [`Switch::to_replid`](cfgserver_model::Switch::to_replid) |
 pub const LEVEL: u32 = 10;
 /// Feature level from which groups inherit the defaults that their cluster was bootstrapped with.
 pub const INITIAL_DEFAULTS_LEVEL: u32 = 10;
+/// Feature level from which nodes record the replication id that each promotion begins.
+pub(super) const PROMOTED_IDS_LEVEL: u32 = 10;
 /// Feature level from which nodes record the files of members, and the leader tells `cfgserver run` in which role to start.
 pub const FILES_LEVEL: u32 = 8;
 /// Feature level from which every node keeps the record that its cluster is protected.

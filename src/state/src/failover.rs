@@ -11,6 +11,7 @@ use cfgserver_model::{
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
+use crate::command::PROMOTED_IDS_LEVEL;
 use crate::groups::STALE_DATA_LEVEL;
 use crate::halves::HALVES_LEVEL;
 use crate::{
@@ -255,6 +256,8 @@ fn leave_history(change: &ApplyContext<'_>, group: &mut Group, proof: &SwitchPro
             .filter(|_| kind != FailoverKind::Coordinated);
         switch.from_run_id = former.and_then(|member| member.run_id.clone());
         switch.to_run_id = (change.level() >= EVIDENCE_LEVEL).then(|| proof.run_id.clone());
+        let lineage = proof.lineage.as_ref().filter(|_| change.level() >= PROMOTED_IDS_LEVEL);
+        switch.to_replid = lineage.map(|lineage| lineage.replid.clone());
     }
 }
 
@@ -283,6 +286,7 @@ pub(super) fn switch(
         fork: None,
         from_run_id: None,
         to_run_id: None,
+        to_replid: None,
     };
     group.switches.push(switch);
     let excess = group.switches.len().saturating_sub(Group::SWITCHES_MAX);

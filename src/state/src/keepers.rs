@@ -14,13 +14,13 @@ use std::sync::Arc;
 pub use backlog::{Backlog, PsyncRequest};
 use cfgserver_model::{
     Address, CollectMap, DurationMs, Fork, Group, GroupConfig, GroupId, GroupName, Instant, KeeperLostWritesFile,
-    LossCount, LostWrites, Member, OrderBy, Revision, Switch, Timestamp, WriteLoss,
+    LossCount, LostWrites, Member, OrderBy, Revision, RunId, Switch, Timestamp, WriteLoss,
 };
 pub use data_file::rdb_version;
 pub use extent::{PsyncOffer, ReplicationIds, StreamExtent};
 pub use followed_primary::{SourcePrimaryInfo, counts_keepers};
 pub use relays::{
-    CheckedGroup, EXAMPLES_MAX, JOINED_CLOCK_SKEW_MS_MAX, JoinedReport, KeyExample, PairSide, RelayPair,
+    CheckedGroup, EXAMPLES_MAX, JOINED_CLOCK_SKEW_MS_MAX, JoinedReport, KeyExample, PairSide, Promotion, RelayPair,
     StreamCheckReport, SupersededWrites, add_counts, add_examples,
 };
 use serde::{Deserialize, Serialize};
@@ -99,6 +99,9 @@ pub struct KeeperGroupConfig {
     /// The group that it is joined with, whose name its mark has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<GroupName>,
+    /// The recorded process of a joined group's primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<RunId>,
     /// Whether the fleet file sets `notify-keyspace-events` for this joined group.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_managed_events: bool,
@@ -140,7 +143,9 @@ impl KeeperAssignment {
             }
             // The primary counts a keeper as a replica, so list it last, or not at all with `confirming-replicas`.
             sources.extend((!group.manages_minimum()).then_some(group.primary));
+            let primary = group.primary_member().filter(|_| is_joined(group));
             let kept = KeeperGroupConfig {
+                process: primary.and_then(|member| member.run_id.clone()),
                 sources,
                 instances: group.addresses().copied().collect(),
                 login: login(&group.config),

@@ -330,6 +330,7 @@ mod tests {
             fork: None,
             from_run_id: None,
             to_run_id: None,
+            to_replid: None,
         });
         let mut mark = |at| {
             let old = Some(StaleReason::Since(Timestamp(at)));

@@ -1,8 +1,9 @@
 //! An instance that joins a group: clients log in there as at the others, and its own settings stay.
 
 use std::fs;
+use std::time::Duration;
 
-use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Redis, cfgserver, shown, wait_until};
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Redis, cfgserver, holds_for, shown, wait_until};
 
 #[test]
 fn an_instance_joins_with_the_password_and_the_users_of_its_group_and_its_own_settings() {
@@ -77,4 +78,27 @@ fn the_operator_is_warned_if_the_users_of_the_primary_cannot_be_read() {
         let (code, added) = run(&["replica", "add", name, &second, "--no-wait"]);
         assert!(code == 0 && added.contains(warning) == is_warned, "{added}");
     }
+}
+
+/// Predixy learns of a demotion only from the list of replicas, which it reads once a second.
+#[test]
+fn a_removed_primary_is_listed_as_a_replica_before_it_leaves() {
+    let Some(lab) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&lab, 1);
+    let group = Group::start(&lab, "alpha", 2);
+    cluster.monitor(&group, 30_000);
+    let (node, former) = (&cluster.nodes[0], group.members[0].port.to_string());
+    assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
+    let removal = node.call(&["CFG", "REPLICA", "REMOVE", "alpha", &format!("127.0.0.1:{former}")]);
+    assert!(removal.is_ok(), "{removal}");
+    let is_listed = || {
+        let replicas = node.call(&["SENTINEL", "REPLICAS", "alpha"]);
+        replicas
+            .items()
+            .iter()
+            .any(|replica| replica.field("port") == Some(&former))
+    };
+    wait_until("it is a replica", FAILOVER, is_listed);
+    holds_for("it stays one for two polls", Duration::from_secs(2), is_listed);
+    wait_until("it has left", FAILOVER, || !is_listed());
 }

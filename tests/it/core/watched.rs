@@ -114,8 +114,15 @@ fn a_replica_that_is_made_master_by_hand_is_told_and_turned_back() {
 fn a_replica_that_is_promoted_without_a_leader_replaces_a_primary_that_returns_with_an_old_snapshot() {
     let Some(world) = Lab::open() else { return };
     let (mut cluster, mut group, _) = scene(&world, 1);
-    assert!(group.members[0].call(&["SET", "old", "1"]).is_ok() && group.members[0].call(&["SAVE"]).is_ok());
-    assert!(group.members[0].call(&["SET", "new", "1"]).is_ok());
+    for request in [
+        "CONFIG SET appendonly no",
+        "CONFIG REWRITE",
+        "SET old 1",
+        "SAVE",
+        "SET new 1",
+    ] {
+        assert!(group.members[0].call(&Vec::from_iter(request.split(' '))).is_ok());
+    }
     cluster.wait_healthy(&group);
     wait_until("the replica has both", SOON, || {
         group.members[1].call(&["GET", "new"]).text() == "1"
@@ -129,7 +136,10 @@ fn a_replica_that_is_promoted_without_a_leader_replaces_a_primary_that_returns_w
     let promoted = group.members[1].port;
     cluster.wait_primary("alpha", promoted);
     group.wait_all_follow(promoted);
-    assert_eq!(group.members[0].call(&["DBSIZE"]), Value::Integer(3));
+    assert_eq!(
+        group.members[0].call(&["EXISTS", "old", "new", "meanwhile"]),
+        Value::Integer(3)
+    );
 }
 
 #[test]

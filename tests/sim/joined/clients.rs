@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::server::{Server, words};
+use super::server::{Server, Words, words};
 use super::world::World;
 
 /// A replacing write beats no write that is so much younger: half a second in the relay, a second on the link, and the notes' error.
@@ -12,12 +12,27 @@ const YOUNGER_MS: u64 = 1_700;
 const SESSION_MS: u64 = 1_500;
 const FOR_EVER_MS: u64 = 1 << 40;
 
+/// Where an addition was made.
+struct Origin {
+    side: usize,
+    key: &'static str,
+    /// Whether the side had a backlog.
+    is_streamed: bool,
+    /// How much of the other side's stream that side knew to have arrived.
+    confirmed: u64,
+}
+
 /// What was acknowledged.
 #[derive(Default)]
 pub(super) struct Ledger {
     serial: u64,
     /// The additions to `sum` and `log` that must be there.
     pub(super) added: BTreeSet<Bytes>,
+    /// The additions that only a keeper had after an accident. They must be there, or be reported as lost.
+    stranded: BTreeSet<Bytes>,
+    origins: BTreeMap<Bytes, Origin>,
+    /// The additions that a relay has reported as lost.
+    reported: BTreeSet<Bytes>,
     /// When each value of `cart` and of the fields of `profile` was written.
     replaced: BTreeMap<&'static str, Vec<(Bytes, u64)>>,
     /// When each side has extended `session` last, and whether one has done so for ever.
@@ -26,13 +41,23 @@ pub(super) struct Ledger {
     /// The last score of each user of `online`, unless the user has left.
     online: BTreeMap<String, Option<u64>>,
     /// The words of the writes that a relay has saved.
-    pub(super) saved: BTreeSet<Bytes>,
+    saved: BTreeSet<Bytes>,
     /// Something has happened after which the younger write need not win.
     pub(super) is_unordered: bool,
     /// A side was flushed, which has erased the times of keys with writes on their way.
     pub(super) was_flushed: bool,
     /// The key that was there from the beginning may be gone.
     pub(super) may_lose_all: bool,
+}
+
+impl Ledger {
+    /// A relay reports a write as lost, and saves it.
+    pub(super) fn report(&mut self, words: Words) {
+        if words.get(1).is_some_and(|key| key == "sum" || key == "log") {
+            self.reported.extend(words[2..].iter().cloned());
+        }
+        self.saved.extend(words);
+    }
 }
 
 fn added(server: &Server) -> impl Iterator<Item = &Bytes> {
@@ -70,6 +95,13 @@ impl World {
             1 => replace("y", "HSET profile y"),
             kind @ (2 | 3) => {
                 self.ledger.added.insert(id.to_string().into());
+                let origin = Origin {
+                    side: at,
+                    confirmed: self.servers[1 - at].mark().map_or(0, |mark| mark.confirmed),
+                    key: if kind == 2 { "sum" } else { "log" },
+                    is_streamed: !self.servers[at].ids.lacks_backlog,
+                };
+                self.ledger.origins.insert(id.to_string().into(), origin);
                 vec![format!("{} {id}", if kind == 2 { "INCRBY sum" } else { "RPUSH log" })]
             }
             4 => return self.extend_session(at),
@@ -201,7 +233,54 @@ impl World {
     pub(super) fn note_loss(&mut self, is_repairable: bool) {
         let left: BTreeSet<&Bytes> = self.servers.iter().flat_map(added).collect();
         self.ledger.added.retain(|id| is_repairable && left.contains(id));
+        self.ledger.stranded.retain(|_| is_repairable);
         self.ledger.is_unordered = true;
+    }
+
+    /// Only a keeper has these additions. The manual does not promise those that would create their key: the keeper may not have
+    /// learnt its expiry time.
+    pub(super) fn note_stranded(&mut self, mut additions: BTreeSet<Bytes>) {
+        let has_key = |key: &str| {
+            self.servers
+                .iter()
+                .all(|server| server.data.contains_key(key.as_bytes()))
+        };
+        additions.retain(|id| self.ledger.origins.get(id).is_some_and(|origin| has_key(origin.key)));
+        self.ledger.stranded = additions;
+    }
+
+    /// A side has restarted from an append-only file. Of its own writes that the file lacks, those may be lost that it took before the
+    /// other side knew of a later batch than the file has.
+    pub(super) fn forget_lost_by_file(&mut self, at: usize) {
+        let (kept, origins) = (BTreeSet::from_iter(added(&self.servers[at])), &self.ledger.origins);
+        let in_file = self.servers[at].mark().map_or(u64::MAX, |mark| mark.applied);
+        let is_near_end = |origin: &Origin| origin.side == at && origin.confirmed <= in_file;
+        let may_be_lost = |id: &Bytes| !kept.contains(id) && origins.get(id).is_some_and(is_near_end);
+        self.ledger.added.retain(|id| !may_be_lost(id));
+    }
+
+    /// A side is overwritten, and its values are saved. The writes that it took without a backlog are only in those.
+    pub(super) fn forget_unstreamed(&mut self, at: usize) {
+        let origins = &self.ledger.origins;
+        let is_unstreamed = |origin: &Origin| origin.side == at && !origin.is_streamed;
+        self.ledger
+            .added
+            .retain(|id| !origins.get(id).is_some_and(is_unstreamed));
+    }
+
+    /// From now on, all that the sides have must stay.
+    pub(super) fn keep_present(&mut self) {
+        let stranded = std::mem::take(&mut self.ledger.stranded);
+        self.ledger.added.extend(&stranded - &self.ledger.reported);
+        self.ledger.added.extend(self.servers.iter().flat_map(added).cloned());
+    }
+
+    /// Rule 13.
+    pub(super) fn check_reports(&mut self) {
+        let present = BTreeSet::from_iter(self.servers.iter().flat_map(added).cloned());
+        if let Some(id) = (&present & &self.ledger.reported).first() {
+            self.fail(format!("the addition {id:?} is reported as lost, and is there"));
+        }
     }
 
     /// A follower has to decide. A write of its own that met a copy on its way is hidden until the next copy, which never comes.
@@ -236,7 +315,8 @@ impl World {
         }
         let (server, ledger) = (&self.servers[0], &self.ledger);
         let there: BTreeSet<&Bytes> = added(server).collect();
-        if let Some(id) = ledger.added.iter().find(|id| !there.contains(id)) {
+        let mut needed = ledger.added.iter().chain(ledger.stranded.difference(&ledger.reported));
+        if let Some(id) = needed.find(|id| !there.contains(id)) {
             return Err(format!("the addition {id:?} is missing"));
         }
         if !ledger.may_lose_all && !server.data.contains_key(&b"first"[..]) {

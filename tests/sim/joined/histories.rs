@@ -34,7 +34,7 @@ pub(super) const ALL: &[History] = &[
     },
     History {
         name: "failover-in-the-middle-of-a-batch",
-        fails_with: Some("the addition b\"4\" is missing"),
+        fails_with: None,
         run: |timing, story| play(BROKEN_BATCH, timing, story),
     },
 ];
@@ -48,7 +48,7 @@ const EMPTIED_KEY: &[Step] = &[
 ];
 
 /// The decider fails over, and loses the end of a batch that the follower has applied. That batch lacks earlier increments of a key in
-/// conflict, so counting its commands takes the lost increment for kept, and it is not sent back.
+/// conflict, so counting its commands would take the lost increment for kept. The keeper's archive shows that it is lost.
 const BROKEN_BATCH: &[Step] = &[
     Step::Write(FOLLOWER, "INCRBY sum 1"),
     Step::StopNoter(DECIDER),

@@ -7,7 +7,7 @@ use cfgserver_model::pools::UNSETTLED_SET_KEY;
 use cfgserver_model::writes::MemberType;
 use cfgserver_relay::{
     Batch, BatchStamp, CopyRequest, ExpiryLookup, KeyDump, ObservedSide, Relay, RelayExit, RelayOrder, RelaySide,
-    StartPlan, StrandedWrites, UnitAssembler,
+    StartPlan, StrandedWrites, UnitAssembler, WritesAfterFork,
 };
 
 use super::server::{COMMAND_BYTES, Server, name_of};
@@ -211,7 +211,7 @@ impl Process {
                 RelayOrder::Save(_, words) => {
                     world.coverage.mark("write: lost against a younger one");
                     world.tell(follower, || format!("saved {words:?}"));
-                    world.ledger.saved.extend(words);
+                    world.ledger.report(words);
                 }
             }
         }
@@ -230,16 +230,18 @@ impl Process {
     /// The next step of the start.
     fn begin(&mut self, world: &mut World) {
         let at = self.found.len();
-        if !world.is_linked {
+        if !world.is_linked || world.servers.iter().any(|server| server.ids.lacks_backlog) {
             return;
         }
         if at < 2 {
             let (kept_behind, number) = (world.kept_behind[at], self.number);
+            let history = world.history(at);
             let server = world.server(at);
             let (mark, is_empty) = (server.claim(number), server.keys_of_clients().next().is_none());
             let has_names = server.data.contains_key(UNSETTLED_SET_KEY.as_bytes());
             self.found.push(ObservedSide {
-                ids: server.ids.clone(),
+                history,
+                stream_start: Some(server.stream_start as u64 * COMMAND_BYTES),
                 head: server.head(),
                 retained_after: kept_behind,
                 is_empty,
@@ -306,19 +308,28 @@ impl Process {
             );
             let names = std::mem::take(&mut self.names);
             let mut relay = Relay::new(start.clone(), names, world.setup.limits, world.now);
-            for (at, range) in start.stranded.iter().enumerate() {
-                let Some(range) = range else { continue };
-                let (mut writes, archive) = (StrandedWrites::default(), world.archives.get(&range.id));
-                let commands = archive.into_iter().flatten().zip(1..);
-                for (words, number) in commands.skip((range.after / COMMAND_BYTES) as usize) {
-                    writes.push(words.clone(), number * COMMAND_BYTES);
+            for (at, losses) in start.losses.iter().enumerate() {
+                for range in &losses.stranded {
+                    let mut writes = StrandedWrites::default();
+                    for (words, end) in world.archived(&range.id, range.after) {
+                        writes.push(words, end);
+                    }
+                    let commands = writes.take_commands(true);
+                    world.coverage.add("write: stranded", commands.len() as u64);
+                    if range.may_deliver {
+                        relay.deliver_stranded(side(at), writes);
+                    } else {
+                        commands.into_iter().for_each(|words| world.ledger.report(words));
+                    }
                 }
-                world
-                    .coverage
-                    .add("write: stranded", writes.take_commands(true).len() as u64);
-                if range.may_deliver {
-                    relay.deliver_stranded(side(at), writes);
+            }
+            if let Some((id, range)) = &start.after_fork {
+                world.coverage.mark("batch: read from an archive");
+                let mut writes = WritesAfterFork::new(id, range.clone());
+                for (words, end) in world.archived(id, range.start) {
+                    writes.push(words, end);
                 }
+                relay.set_writes_after_fork(writes);
             }
             self.relay = Some(Box::new(relay));
             world.wish.fill = None;

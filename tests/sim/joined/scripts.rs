@@ -123,7 +123,12 @@ impl Server {
                 self.run_or_report(words);
                 _ = self.run(&["PEXPIREAT".into(), key.clone(), at.to_string().into()]);
             }
-            (None, None) => self.signal(&RelaySignal::Differs(key.clone())),
+            (None, None) => {
+                self.signal(&RelaySignal::Differs(key.clone()));
+                if !decides {
+                    self.signal(&RelaySignal::Withheld(words.to_vec()));
+                }
+            }
             (None, Some(KeyExpiry::MISSING)) if decides => {}
             (None, Some(_)) => self.signal(&RelaySignal::Gone(key.clone())),
         }

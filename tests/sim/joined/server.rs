@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cfgserver_model::pools::is_relay_key;
 use cfgserver_relay::KeyEvent;
-use cfgserver_state::keepers::ReplicationIds;
+use cfgserver_test_support::stream_ids::StreamIds;
 
 pub(super) type Words = Vec<Bytes>;
 
@@ -43,7 +43,12 @@ impl Entry {
 pub(super) struct Server {
     pub(super) data: BTreeMap<Bytes, Entry>,
     pub(super) stream: Vec<Words>,
-    pub(super) ids: ReplicationIds,
+    pub(super) ids: StreamIds,
+    /// The number of commands before its backlog was created, and its data at that time.
+    pub(super) stream_start: usize,
+    pub(super) first_data: BTreeMap<Bytes, Entry>,
+    /// The ids that its stream has had since, each with the number of commands at its end.
+    pub(super) earlier_ids: Vec<(String, usize)>,
     /// The moment by its own clock; 0 while it replays a stream, as a replica that expires nothing.
     pub(super) now: u64,
     /// Keyspace events that the noter has not taken.
@@ -82,7 +87,7 @@ pub(super) type Outcome = Result<bool, ()>;
 
 impl Server {
     pub(super) fn with_id(id: &str) -> Self {
-        let ids = ReplicationIds::new(id);
+        let ids = StreamIds::new(id);
         Self { ids, ..Self::default() }
     }
 
@@ -118,7 +123,8 @@ impl Server {
 
     pub(super) fn evict(&mut self, key: &Bytes) {
         if self.data.remove(key).is_some() {
-            self.stream.push(vec!["DEL".into(), key.clone()]);
+            self.effects.push(vec!["DEL".into(), key.clone()]);
+            self.commit();
             self.events.push((KeyEvent::Evicted, key.clone()));
         }
     }
@@ -132,6 +138,9 @@ impl Server {
 
     /// Ends a transaction. One with a single write arrives without `MULTI`.
     pub(super) fn commit(&mut self) {
+        if self.ids.lacks_backlog {
+            return self.effects.clear();
+        }
         let is_wrapped = self.effects.len() > 1;
         self.stream.extend(is_wrapped.then(|| vec!["MULTI".into()]));
         self.stream.append(&mut self.effects);
@@ -181,7 +190,7 @@ impl Server {
         Ok(has_changed)
     }
 
-    fn change(&mut self, words: &[Bytes]) -> Outcome {
+    pub(super) fn change(&mut self, words: &[Bytes]) -> Outcome {
         let remove = |items: &mut Vec<Bytes>, names: &[Bytes]| {
             let before = items.len();
             items.retain(|item| !names.iter().any(|name| name_of(item) == name));
@@ -288,20 +297,5 @@ impl Server {
             _ => panic!("the model does not know {words:?}"),
         }
         Ok(true)
-    }
-
-    /// A replica takes over that has at most so many commands of the stream.
-    pub(super) fn fail_over(&mut self, commands: usize, id: String) {
-        let mut stream = std::mem::take(&mut self.stream);
-        stream.truncate(commands);
-        let last = stream
-            .iter()
-            .rposition(|words| words[0] == "MULTI" || words[0] == "EXEC");
-        stream.truncate(last.filter(|last| stream[*last][0] == "MULTI").unwrap_or(commands));
-        let mut replica = Self::default();
-        stream.iter().for_each(|words| _ = replica.change(words));
-        (self.data, self.stream) = (replica.data, stream);
-        let former = Some((std::mem::take(&mut self.ids.id), self.head() + 1));
-        self.ids = ReplicationIds { id, former };
     }
 }

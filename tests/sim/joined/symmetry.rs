@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cfgserver_test_support::chance::Chance;
 
+use super::restarts::Succession;
 use super::server::{Entry, Server, words};
 use super::world::World;
 use crate::record::Story;
@@ -102,7 +103,7 @@ fn run(world: &mut World, mut chance: Chance, decider: usize) -> Result<(), Stri
     world.wait_apart(APART_MS);
     if loses_power {
         world.remove_relays();
-        world.go_back(at, saved, "restarted");
+        world.go_back(at, Succession::PrimarySnapshot, world.servers[at].stream.len() - saved);
     }
     world.settle()?;
     let (wanted, found) = (values(&single), world.servers.each_ref().map(values));

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use cfgserver_model::{Fork, RunId};
 use cfgserver_relay::{
-    DesiredRoles, FieldExpiryStyle, FillMode, NOTE_INTERVAL_MS, ObservedSide, RelayLimits, RelaySignal, StartPlan,
-    StreamAnnotator,
+    DesiredRoles, FieldExpiryStyle, FillMode, NOTE_INTERVAL_MS, ObservedSide, RelayLimits, RelaySignal, SideHistory,
+    StartPlan, StreamAnnotator,
 };
-use cfgserver_state::keepers::ReplicationIds;
+use cfgserver_state::keepers::{Promotion, ReplicationIds};
 use cfgserver_test_support::chance::Chance;
 
 use super::clients::Ledger;
 use super::process::Process;
+use super::restarts::Succession;
 use super::scripts::MARK;
 use super::server::{COMMAND_BYTES, Server, Words, words};
 use crate::record::{Coverage, Story};
@@ -29,7 +31,7 @@ enum Fault {
     Flush,
     /// The keepers of a side lose its history.
     NoHistory,
-    /// A side restarts from a file without its replication id: an append-only file with all data, or an older one.
+    /// A side restarts from an append-only file, which may lack its last writes.
     UnknownHistory,
     NoNoter,
     /// A full side evicts a key of clients, or its mark.
@@ -98,8 +100,10 @@ pub(super) struct World {
     /// The noter of each side, and the next command for it.
     noters: [Option<(StreamAnnotator, usize)>; 2],
     pub(super) kept_behind: [u64; 2],
-    /// The streams that the keepers have archived, by replication id.
-    pub(super) archives: BTreeMap<String, Vec<Words>>,
+    /// The streams that the keepers have archived, by replication id, each with the number of commands before its start.
+    archives: BTreeMap<String, (usize, Vec<Words>)>,
+    /// Each side's primary process, and the nodes' record of its promotions.
+    primaries: [(RunId, Vec<Promotion>); 2],
     /// The relay that has claimed each side last.
     pub(super) claimed: [u64; 2],
     pub(super) is_linked: bool,
@@ -111,8 +115,6 @@ pub(super) struct World {
     /// Losses of data or history. The relay repairs one at a time.
     losses: u32,
     is_history_unknown: bool,
-    /// Whether a side has restarted from a file that lacks its last writes.
-    is_rolled_back: bool,
     has_saved: bool,
     failure: Option<String>,
     pub(super) coverage: Coverage,
@@ -136,6 +138,7 @@ impl World {
             noters: [None, None],
             kept_behind: [0; 2],
             archives: BTreeMap::new(),
+            primaries: ["a", "b"].map(|process| (RunId::new(process), Vec::new())),
             claimed: [0; 2],
             is_linked: true,
             is_calm: false,
@@ -144,7 +147,6 @@ impl World {
             serial: 0,
             losses: 0,
             is_history_unknown: false,
-            is_rolled_back: false,
             has_saved: false,
             failure: None,
             coverage: Coverage::default(),
@@ -171,7 +173,7 @@ impl World {
 
     /// No side is known to have all data: an operator gives one up.
     pub(super) fn ask_operator(&mut self) {
-        if self.losses < 2 && !self.is_rolled_back && self.wish.fill.is_none() && !self.ledger.may_lose_all {
+        if self.losses < 2 && self.wish.fill.is_none() && !self.ledger.may_lose_all {
             self.fail("an operator is asked after a single loss".to_owned());
         }
         self.coverage.mark("operator: asked");
@@ -186,11 +188,20 @@ impl World {
         let has_names = found[decider].has_unsettled_keys;
         self.has_saved |= has_names && filling == FillMode::Saving;
         if filling == FillMode::Saving {
+            // Nothing but its values has the writes that the filled side took without a backlog.
+            let former_id = found[decider].mark.as_ref().map_or("", |mark| &mark.id);
+            let has_unstreamed = found[1 - decider].history.is_interrupted_since(former_id);
+            self.is_history_unknown |= has_unstreamed;
+            if has_unstreamed {
+                self.forget_unstreamed(1 - decider);
+            }
             if self.losses < 2 && !self.is_history_unknown && !self.has_saved {
                 self.fail("writes are given up after a single loss".to_owned());
             }
             self.coverage.mark("filling: values saved");
-            self.note_loss(self.losses < 2 && !self.is_rolled_back && !self.has_saved);
+            if self.losses > 1 || self.has_saved || found[1 - decider].mark.is_none() {
+                self.note_loss(false);
+            }
         }
         if filling != FillMode::No && found[decider].mark.as_ref().is_some_and(|mark| !mark.is_decider) {
             self.forget_hidden(decider);
@@ -214,8 +225,17 @@ impl World {
             (self.losses, self.ledger.is_unordered) = (1, true);
         }
         let (write_permille, fault_permille) = (self.chance.within(100, 500), self.chance.within(0, 50));
-        for _ in 0..self.chance.within(20, 160) {
+        let steps = self.chance.within(20, 160);
+        self.take_steps(steps, write_permille, fault_permille);
+        self.end()
+    }
+
+    pub(super) fn take_steps(&mut self, steps: u64, write_permille: u64, fault_permille: u64) {
+        for _ in 0..steps {
             let at = self.chance.index(2);
+            if self.servers[at].ids.lacks_backlog && self.chance.permille(200) {
+                self.attach(at);
+            }
             if self.chance.permille(fault_permille) {
                 self.strike(at);
             } else if self.chance.permille(write_permille) {
@@ -237,7 +257,6 @@ impl World {
             };
             self.take_notes();
         }
-        self.end()
     }
 
     /// Lets everything come to rest, and checks the rules.
@@ -249,6 +268,9 @@ impl World {
         (0..2).for_each(|at| self.server(at).expire_all());
         self.calm(Self::is_quiet);
         self.check_nothing_twice();
+        if self.losses < 2 {
+            self.check_reports();
+        }
         self.failure.take().map_or_else(|| self.check_end(), Err)
     }
 
@@ -281,7 +303,7 @@ impl World {
     /// A side fails over to a replica that lacks its last commands.
     pub(super) fn fail_over(&mut self, at: usize, lost: usize) {
         self.remove_relays();
-        self.go_back(at, self.servers[at].stream.len() - lost, "promoted");
+        self.go_back(at, Succession::Failover, lost);
         self.losses += 1;
         self.note_loss(true);
     }
@@ -300,7 +322,7 @@ impl World {
         self.processes.push(Process::new(self.serial));
     }
 
-    fn start_noter(&mut self, at: usize) {
+    pub(super) fn start_noter(&mut self, at: usize) {
         let server = &mut self.servers[at];
         server.events.clear();
         let mark = server.mark().map(|mark| mark.text());
@@ -316,7 +338,9 @@ impl World {
 
     pub(super) fn take_notes(&mut self) {
         for (at, (server, noter)) in self.servers.iter_mut().zip(&mut self.noters).enumerate() {
-            let Some((noter, next)) = noter else { continue };
+            let Some((noter, next)) = noter.as_mut().filter(|_| !server.ids.lacks_backlog) else {
+                continue;
+            };
             let now = self.now + self.setup.skew_ms[at];
             for words in &server.stream[*next..] {
                 *next += 1;
@@ -362,37 +386,80 @@ impl World {
     }
 
     fn lose(&mut self, fault: Fault, at: usize) {
-        self.serial += 1;
-        let (id, length) = (format!("id{}", self.serial), self.servers[at].stream.len());
-        let is_filled = self.servers[1 - at]
-            .mark()
-            .is_none_or(|mark| mark.filling != FillMode::No);
+        let is_filled = self.is_filled(1 - at);
         if fault == Fault::Flush {
             self.ledger.was_flushed = true;
             _ = self.server(at).run(&words("FLUSHALL"));
             self.server(at).commit();
-        } else {
-            self.kill_relays();
-            self.processes
-                .iter_mut()
-                .for_each(|process| process.requests[at].clear());
+            return self.count_loss(at, is_filled);
         }
-        match fault {
-            Fault::NoHistory => self.kept_behind[at] = self.servers[at].head(),
-            Fault::Flush => {}
-            _ => {
-                let mut lost = self.chance.index(length.min(25) + 1);
-                if fault == Fault::UnknownHistory {
-                    lost *= lost % 2;
-                    self.is_rolled_back |= lost > 0;
-                    self.coverage.add("restart: with all data", u64::from(lost == 0));
-                }
-                self.go_back(at, length - lost, &id);
-            }
+        self.cut_off(at);
+        if fault == Fault::NoHistory {
+            self.kept_behind[at] = self.servers[at].head();
+            return self.count_loss(at, is_filled);
         }
-        if fault == Fault::UnknownHistory {
-            (self.servers[at].ids, self.is_history_unknown) = (ReplicationIds::new(&id), true);
+        let lost = self.chance.index(self.servers[at].stream.len().min(25) + 1);
+        if fault == Fault::Failover {
+            self.go_back(at, Succession::Failover, lost);
+            return self.count_loss(at, is_filled);
         }
+        self.suffer(at, Succession::AppendOnlyFile, lost * (lost % 2));
+    }
+
+    /// A side's primary dies, and the next one lacks so many commands.
+    pub(super) fn suffer(&mut self, at: usize, how: Succession, lost: usize) {
+        self.tell(at, || format!("ACCIDENT {how:?}, without {lost} commands"));
+        let (is_filled, added) = (self.is_filled(1 - at), self.ledger.added.clone());
+        self.cut_off(at);
+        self.go_back(at, how, lost);
+        self.count_loss(at, is_filled);
+        self.coverage.mark(match how {
+            Succession::AppendOnlyFile if lost == 0 => "restart: with all data",
+            Succession::AppendOnlyFile => "restart: with an older file",
+            Succession::ReplicaSnapshot => "restart: promoted from a snapshot",
+            _ => "restart: from a snapshot",
+        });
+        self.ledger.may_lose_all |= self.losses > 1;
+        if how == Succession::AppendOnlyFile {
+            self.is_history_unknown = true;
+            self.forget_lost_by_file(at);
+        } else if self.losses == 1 {
+            self.note_stranded(&added - &self.ledger.added);
+        }
+    }
+
+    /// A side gets another primary that has all its writes.
+    pub(super) fn switch_over(&mut self, at: usize) {
+        self.tell(at, || "switchover".to_owned());
+        self.cut_off(at);
+        self.go_back(at, Succession::Failover, 0);
+        self.ledger.is_unordered = true;
+    }
+
+    /// Lets everything come to rest, so that the next accident is a single one again.
+    pub(super) fn recover(&mut self) -> Result<(), String> {
+        self.settle()?;
+        self.check_reports();
+        self.keep_present();
+        // The nodes do not record restarts, so the next file may be of a history that nothing links to the last one.
+        (self.losses, self.is_history_unknown, self.has_saved) = (0, true, false);
+        Ok(())
+    }
+
+    fn is_filled(&self, at: usize) -> bool {
+        self.servers[at].mark().is_none_or(|mark| mark.filling != FillMode::No)
+    }
+
+    /// Kills the relays, of whose requests none reaches this side any more.
+    fn cut_off(&mut self, at: usize) {
+        self.kill_relays();
+        self.processes
+            .iter_mut()
+            .for_each(|process| process.requests[at].clear());
+    }
+
+    /// `is_filled`: the other side did not have all data at the time.
+    fn count_loss(&mut self, at: usize, is_filled: bool) {
         self.losses += 1;
         self.coverage.mark(if self.losses == 1 {
             "loss: first"
@@ -400,18 +467,57 @@ impl World {
             "loss: further"
         });
         let is_early = !self.servers[at].data.contains_key(&b"first"[..]) || self.servers[at].mark().is_none();
-        self.ledger.may_lose_all |=
-            (self.losses > 1 || is_filled) && is_early || self.losses > 1 && fault == Fault::UnknownHistory;
-        self.note_loss(self.losses == 1 && !self.is_rolled_back);
+        self.ledger.may_lose_all |= (self.losses > 1 || is_filled) && is_early;
+        self.note_loss(self.losses == 1);
     }
 
-    /// A side continues with only so many commands of its stream, under a new id.
-    pub(super) fn go_back(&mut self, at: usize, commands: usize, id: &str) {
-        let server = &mut self.servers[at];
-        self.archives.insert(server.ids.id.clone(), server.stream.clone());
-        server.fail_over(commands, id.to_owned());
+    /// A side continues with a new process, without so many commands of its stream.
+    pub(super) fn go_back(&mut self, at: usize, how: Succession, lost: usize) {
+        self.attach(at);
+        self.serial += 1;
+        let (server, id) = (&mut self.servers[at], format!("id{}", self.serial));
+        let archive = (server.stream_start, server.stream.clone());
+        self.archives.insert(server.ids.id.clone(), archive);
+        server.succeed(how, server.stream.len().saturating_sub(lost), &id);
+        let (process, promotions) = &mut self.primaries[at];
+        *process = RunId::new(&id);
+        if let Some((former, first)) = server.ids.former.clone().filter(|_| how.is_promotion()) {
+            promotions.push(Promotion {
+                process: process.clone(),
+                replid: id.into(),
+                fork: Fork {
+                    replid: former.into(),
+                    first,
+                },
+            });
+        }
         self.kept_behind[at] = self.kept_behind[at].min(server.head());
         self.start_noter(at);
+    }
+
+    /// A side's keeper connects to its primary.
+    fn attach(&mut self, at: usize) {
+        if self.servers[at].attach(&format!("id{}-{at}-anew", self.serial)) {
+            self.tell(at, || "creates a backlog".to_owned());
+            self.kept_behind[at] = self.servers[at].head();
+            self.start_noter(at);
+        }
+    }
+
+    /// What a relay learns of a side's history from its primary and from the nodes.
+    pub(super) fn history(&self, at: usize) -> SideHistory {
+        let ((process, promotions), ids) = (&self.primaries[at], &self.servers[at].ids);
+        let (id, former) = (ids.id.clone(), ids.former.clone());
+        SideHistory::new(&ReplicationIds { id, former }, process, promotions)
+    }
+
+    /// Returns the commands of an archived history after an offset, each with its end.
+    pub(super) fn archived(&self, id: &str, after: u64) -> Vec<(Words, u64)> {
+        let skipped = (after / COMMAND_BYTES) as usize;
+        let archive = self.archives.get(id).filter(|(start, _)| *start <= skipped);
+        let commands = archive.into_iter().flat_map(|(_, stream)| stream).cloned();
+        let ends = (1..).map(|number| number * COMMAND_BYTES);
+        commands.zip(ends).skip(skipped).collect()
     }
 
     /// Stops all relays, with nothing of theirs on its way.
@@ -469,6 +575,7 @@ impl World {
     /// Everything works, and no client writes, until a condition holds.
     fn calm(&mut self, is_done: fn(&Self) -> bool) {
         (self.is_linked, self.is_calm) = (true, true);
+        (0..2).for_each(|at| self.attach(at));
         let newest = self.processes.iter().rposition(|process| !process.is_dead);
         self.processes
             .iter_mut()

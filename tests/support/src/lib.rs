@@ -29,6 +29,7 @@ mod redis;
 pub mod repository;
 mod service;
 mod site;
+pub mod stream_ids;
 mod subscriber;
 mod timing;
 

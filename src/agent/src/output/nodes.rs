@@ -117,6 +117,10 @@ mod tests {
         assert_eq!(nodes.wanted(&["a:2", "b:3"]), set(&[]), "the port of c is unknown");
         assert_eq!(nodes.wanted(&["balancer:1"]), set(&[]));
         assert_eq!(nodes.wanted(&["a:1", "balancer:1"]), set(&["b:1", "balancer:1", "c:1"]));
-        assert_eq!(nodes.wanted(&["b:2", "x:2"]), set(&[]), "real Sentinels, one beside a node");
+        assert_eq!(
+            nodes.wanted(&["b:2", "x:2"]),
+            set(&[]),
+            "real Sentinels, one beside a node"
+        );
     }
 }

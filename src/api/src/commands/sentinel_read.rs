@@ -116,7 +116,12 @@ pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -
     let mut entries: Vec<_> = group.replicas().map(entry).filter(ReplicaEntry::announced).collect();
     if view.node.missed_switches.contains_key(&group.id) {
         // Proxies that poll take roles from this list, and would demote the new primary.
-        let is_master = |sighting: &Sighting| sighting.last_info.as_ref().is_some_and(|info| info.role == Role::Primary);
+        let is_master = |sighting: &Sighting| {
+            sighting
+                .last_info
+                .as_ref()
+                .is_some_and(|info| info.role == Role::Primary)
+        };
         entries.retain(|entry| !entry.sighting.is_some_and(is_master));
     }
     keep_near(session, view, group, &seen, &mut entries);

@@ -131,6 +131,17 @@ fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         );
         found.push(finding(row, "joined-outdated", text, ""));
     }
+    for unknown in report
+        .lost
+        .iter()
+        .filter(|lost| lost.is_unknown && is_recent(lost.at, now))
+    {
+        let text = format!(
+            "{} may have lost writes before they were replicated: cfgserver lost",
+            unknown.group
+        );
+        found.push(finding(row, "joined-outdated", text, ""));
+    }
     if !report.unfit.is_empty() {
         let names = Vec::from_iter(report.unfit.keys().map(String::as_str)).join(", ");
         found.push(finding(

@@ -306,6 +306,7 @@ mod tests {
             fork: None,
             from_run_id: Some(RunId::new("a")),
             to_run_id: None,
+            to_replid: None,
         }));
         assert!(brake::braked_until(group, Timestamp::default()).is_some());
     }

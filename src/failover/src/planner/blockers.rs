@@ -120,6 +120,7 @@ mod tests {
             fork: None,
             from_run_id: Some(RunId::new("a")),
             to_run_id: None,
+            to_replid: None,
         }
     }
 

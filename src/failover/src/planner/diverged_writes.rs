@@ -266,6 +266,7 @@ mod tests {
             automatic: true,
             from_run_id: Some(RunId::new("a")),
             to_run_id: None,
+            to_replid: None,
             fork: fork.map(|(replid, first)| Fork {
                 replid: replid.into(),
                 first,

@@ -137,17 +137,21 @@ pub(super) fn read(
         .filter(|archive| archive.folder == folder_of(group))
     {
         let (mut log, extent) = SegmentLog::open(&archive.path, now)?;
-        let Some(extent) = extent.filter(|has| has.ids.id == id && (has.first..has.next).contains(&offset)) else {
+        let Some(range) = extent
+            .and_then(|has| has.range_of(id))
+            .filter(|range| range.contains(&offset))
+        else {
             continue;
         };
         let mut bytes = Vec::new();
         // A damaged block ends the history.
         while bytes.len() < BYTES_AT_ONCE
-            && offset + (bytes.len() as u64) < extent.next
+            && offset + (bytes.len() as u64) < range.end
             && let Ok(more) = log.read(offset + bytes.len() as u64)
         {
             bytes.extend(more);
         }
+        bytes.truncate((range.end - offset) as usize);
         return Ok(Some(bytes).filter(|bytes| !bytes.is_empty()));
     }
     Ok(None)
@@ -164,6 +168,8 @@ pub(super) fn later_histories(
     for archive in list(dir)?.iter().filter(|archive| archive.folder == folder_of(group)) {
         match (SegmentLog::open(&archive.path, now)?.1, &mut later) {
             (Some(extent), later) if extent.ids.id == id => *later = Some(Vec::new()),
+            // A history that lost nothing has no archive of its own.
+            (Some(extent), later @ None) if extent.ids.has(id) => *later = Some(vec![(extent.ids.id, extent.first)]),
             (Some(extent), Some(later)) => later.push((extent.ids.id, extent.first)),
             _ => {}
         }

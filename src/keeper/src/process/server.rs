@@ -24,7 +24,7 @@ use super::{Keeper, copy, left_behind, source};
 /// requests.
 pub(super) const RELAY_OPTION: &str = "relay-of";
 /// `ARCHIVED GROUP ID OFFSET` returns bytes of a history that a joined group has left, or nil if the keeper has none there.
-/// Without `OFFSET`, it lists the histories that the group has had and left since, as `ID FIRST-OFFSET`.
+/// Without `OFFSET`, it lists the histories that the group has had and left since, and the current one, as `ID FIRST-OFFSET`.
 pub(super) const ARCHIVED_COMMAND: &str = "archived";
 /// Maximum time without data from a client before its PSYNC.
 const HANDSHAKE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -317,13 +317,15 @@ async fn read_archive(
 ) -> Result<Reply, String> {
     let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
     let (group, id) = (text(&request[1]), text(&request[2]));
-    let name = admit_relay(keeper, is_encrypted, relay, &group).await?.name.clone();
+    let kept = admit_relay(keeper, is_encrypted, relay, &group).await?;
+    let (name, current) = (kept.name.clone(), kept.history().extent().clone());
     let offset = request.get(3).map(|offset| text(offset).parse()).transpose();
     let offset = offset.map_err(|_| "the offset is not a number")?;
     let (dir, now) = (keeper.config.dir.clone(), keeper.clock.wall());
     let read = tokio::task::spawn_blocking(move || -> std::io::Result<Reply> {
         let Some(offset) = offset else {
-            let later = left_behind::later_histories(&dir, &name, &id, now)?;
+            let mut later = left_behind::later_histories(&dir, &name, &id, now)?;
+            later.extend((!current.is_empty()).then_some((current.ids.id, current.first)));
             let entries = later.iter().map(|(id, first)| Reply::bulk(format!("{id} {first}")));
             return Ok(Reply::Array(entries.collect()));
         };

@@ -39,6 +39,8 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Failed rounds over all instances before a new history may be started. One of them may not
 /// replicate from the new primary yet.
 const ROUNDS_BEFORE_NEW_HISTORY: u32 = 10;
+/// The same for a joined group's recorded primary that has begun another history: its relay is waiting.
+const ROUNDS_BEFORE_RECORDED_HISTORY: u32 = 3;
 
 /// The encoded `REPLCONF GETACK *`, after which the primary sends nothing until it has
 /// acknowledgements.
@@ -78,7 +80,7 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
         let mut faults: Vec<String> = Vec::new();
         for address in &group.sources {
             let target = InstanceTarget::new(*address, &group.login).with_tls(&tls);
-            let receiving = receive(&kept, &target, failures >= ROUNDS_BEFORE_NEW_HISTORY, &followed, clock);
+            let receiving = receive(&kept, &target, failures, &followed, clock);
             let Err(why) = tokio::select! {
                 why = receiving => why,
                 // Reconnect when the group's sources or credentials change.
@@ -130,7 +132,12 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
         }
         failures = failures.saturating_add(1);
         let pause = RETRY * failures.min(25);
-        tokio::time::sleep(pause.min(RETRY_MAX)).await;
+        // A promoted primary may have no backlog, and its writes are in no stream until this keeper makes it create one.
+        _ = tokio::time::timeout(
+            pause.min(RETRY_MAX),
+            wanted.wait_for(|now| now.process != group.process),
+        )
+        .await;
     }
 }
 
@@ -149,11 +156,11 @@ async fn begin_backlog(target: &InstanceTarget) {
 async fn receive(
     kept: &Arc<HostedGroup>,
     target: &InstanceTarget,
-    may_begin: bool,
+    failures: u32,
     followed: &PolledPrimaries,
     clock: Clock,
 ) -> Result<Infallible, UpstreamError> {
-    let (mut link, is_primary) = connect(kept, target, may_begin, clock).await?;
+    let (mut link, is_primary) = connect(kept, target, failures, clock).await?;
     kept.set_source(UpstreamStatus {
         connected: Some((target.address, clock.now())),
         ..UpstreamStatus::default()
@@ -170,12 +177,14 @@ async fn receive(
 async fn connect(
     kept: &Arc<HostedGroup>,
     target: &InstanceTarget,
-    may_begin: bool,
+    failures: u32,
     clock: Clock,
 ) -> Result<(StreamLink, bool), UpstreamError> {
     let name = &kept.name;
     let (link, backlog) = query_backlog(target).await?;
     let has = kept.history().extent().clone();
+    let has_left = backlog.has_left(&has, kept.desired.borrow().process.as_ref());
+    let may_begin = failures >= ROUNDS_BEFORE_NEW_HISTORY || has_left && failures >= ROUNDS_BEFORE_RECORDED_HISTORY;
     let PsyncRequest {
         replid: by,
         from,

@@ -302,7 +302,11 @@ fn plan_group(
         });
         // A fork follows the cutover by itself, whichever ring it has.
         let forks = (draft.input.forks)(&split.pool);
-        let ignored = draft.request.ignore_proxy.iter().filter(|proxy| !forks.contains_key(*proxy));
+        let ignored = draft
+            .request
+            .ignore_proxy
+            .iter()
+            .filter(|proxy| !forks.contains_key(*proxy));
         let new = Split {
             from: group.name.clone(),
             servers: split.servers.clone(),

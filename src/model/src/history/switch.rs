@@ -1,5 +1,7 @@
 //! The record of a change of a group's primary.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Address, Epoch, Fork, HostName, Revision, RunId, Timestamp};
@@ -26,4 +28,7 @@ pub struct Switch {
     /// The process that was promoted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_run_id: Option<RunId>,
+    /// The replication id that the promotion gave it, which continues `fork`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_replid: Option<Arc<str>>,
 }

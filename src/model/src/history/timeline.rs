@@ -116,6 +116,16 @@ impl Timelines {
         })
     }
 
+    /// Returns a position and the forks before it, the newest first, each with the last byte that the position has of it.
+    pub fn path(&self, end: &ReplicationPosition) -> Vec<ReplicationPosition> {
+        let mut path = Vec::from_iter(self.ancestry(end).cloned());
+        // A replica takes its new primary's id before it has reached the fork.
+        for at in 1..path.len() {
+            path[at].offset = path[at].offset.min(path[at - 1].offset);
+        }
+        path
+    }
+
     /// A position and the forks before it, the newest first. Bounded, because instances may report a cycle.
     fn ancestry<'a>(&'a self, end: &'a ReplicationPosition) -> impl Iterator<Item = &'a ReplicationPosition> {
         std::iter::successors(Some(end), |at| self.0.get(&at.replid)).take(self.0.len() + 1)

@@ -11,7 +11,6 @@ use super::{Relay, RelayExit, RelayOrder, RelaySide};
 use crate::batch::BatchStep;
 use crate::mark::{BatchStamp, FillMode, RelayMark};
 use crate::signal::{KeyExpiry, RelaySignal};
-use crate::start::shared_until;
 use crate::touched::{InlineName, WriteIndex, WriteOverlap};
 use crate::units::{StreamItem, StreamUnit};
 
@@ -56,11 +55,11 @@ impl Relay {
         }
         let (end, is_new) = (unit.end, unit.end > self.first[1].applied);
         if let Some(mark) = unit.mark().filter(|mark| mark.is_decider && !is_own) {
-            self.landed_before = shared_until(&self.ids[1], &mark.id, mark.applied).unwrap_or(0);
+            self.landed_before = self.histories[1].shared_until(&mark.id, mark.applied).unwrap_or(0);
         }
         // The follower has lost these writes, but may have received them back while it was the decider.
-        let is_lost = |mark: &RelayMark| shared_until(&self.ids[1], &mark.id, mark.applied) < Some(mark.applied);
-        if self.straddled.is_some()
+        let is_lost = |mark: &RelayMark| self.histories[1].shared_until(&mark.id, mark.applied) < Some(mark.applied);
+        if !self.straddled.is_empty()
             && unit
                 .mark()
                 .is_some_and(|mark| mark.term < self.first[0].term && is_lost(mark))
@@ -290,8 +289,8 @@ impl Relay {
     fn count_if_straddled(&mut self, write: &WriteCommand, end: u64) {
         let straddled = self
             .straddled
-            .as_mut()
-            .filter(|batch| end > batch.kept.start && end <= batch.kept.end);
+            .iter_mut()
+            .find(|batch| end > batch.kept.start && end <= batch.kept.end);
         let Some(commands) = straddled.and_then(|batch| batch.commands.as_mut()) else {
             return;
         };

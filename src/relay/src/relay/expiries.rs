@@ -8,7 +8,7 @@ use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, MemberType, WriteCo
 use super::Relay;
 use crate::batch::{BatchStep, FieldStep};
 use crate::mark::FillMode;
-use crate::signal::KeyExpiry;
+use crate::signal::{KeyExpiry, RelaySignal};
 use crate::touched::WriteOverlap;
 
 /// Each eviction earns one credit, up to this many. Sending a key back costs [`RETURN_COST`] and
@@ -60,6 +60,10 @@ impl Relay {
         let has_only_expired = writes.is_some_and(|writes| writes.expired > writes.written.max(writes.ordered));
         if !has_only_expired || self.flights.is_spilled() {
             self.unsettle_part(touch);
+        }
+        if expiry.is_none() {
+            let signal = RelaySignal::Withheld(write.args.clone());
+            self.to_follower.push(BatchStep::Run(signal.command()));
         }
         true
     }

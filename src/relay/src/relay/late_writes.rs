@@ -28,7 +28,9 @@ enum Fate {
 impl Relay {
     /// Whether the decider wrote offset `byte` after the follower's delayed write.
     pub(super) fn is_newer(&self, byte: u64, context: WriteContext) -> bool {
-        byte > context.seen && context.held_ms.is_some_and(|at_ms| self.decider_wrote_ms(byte) > at_ms)
+        // What the decider has written since its fork is newer than what it lost there, whatever the clocks say.
+        let is_later = |at_ms| context.origin == WriteOrigin::FormerDecider || self.decider_wrote_ms(byte) > at_ms;
+        byte > context.seen && context.held_ms.is_some_and(is_later)
     }
 
     fn has_newer(&self, key: &[u8], context: WriteContext, last: impl FnOnce(&KeyWrites) -> u64) -> bool {

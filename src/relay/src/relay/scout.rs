@@ -7,14 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
-use cfgserver_state::keepers::ReplicationIds;
 
 use super::flights::{ExpiryEvidence, InFlightUnit, OutgoingItem, WriteOrigin};
 use super::sender::DELAYED_AFTER_MS;
 use super::{Relay, RelayExit, RelayOrder, RelaySide};
-use crate::mark::{BatchStamp, FillMode};
+use crate::history::SideHistory;
+use crate::mark::{BatchStamp, FillMode, RelayMark};
 use crate::signal::RelaySignal;
-use crate::start::shared_until;
 use crate::touched::{InlineName, KeyWrites, WriteOverlap};
 use crate::units::{StreamItem, StreamUnit};
 
@@ -52,17 +51,17 @@ impl UnitClassifier {
         Self { seen }
     }
 
-    pub(super) fn classify(&mut self, unit: StreamUnit, ids: &ReplicationIds, written_ms: u64) -> ClassifiedUnit {
+    pub(super) fn classify(&mut self, unit: StreamUnit, decider: &SideHistory, written_ms: u64) -> ClassifiedUnit {
         let before = self.seen;
         let shared = unit
             .mark()
-            .map(|mark| (shared_until(ids, &mark.id, mark.applied), mark.applied));
+            .map(|mark| (decider.shared_until(&mark.id, mark.applied), mark.applied));
         let (is_batch, is_kept) = (
             shared.is_some(),
             shared.is_none_or(|(shared, applied)| shared == Some(applied)),
         );
-        // Never resend a batch from an unknown history: the decider may already have its writes.
-        let mut is_lost = !is_kept && shared.is_some_and(|(shared, _)| shared.is_some());
+        // Resend a batch only if it is known to be lost: the decider may already have its writes.
+        let mut is_lost = unit.mark().is_some_and(|mark| decider.has_lost(&mark.id, mark.applied));
         self.seen = shared.and_then(|(shared, _)| shared).unwrap_or(before);
         let (mut doubted, mut own) = (Vec::new(), None);
         let mut items = Vec::with_capacity(if is_batch { 0 } else { unit.items.len() });
@@ -70,6 +69,10 @@ impl UnitClassifier {
             let write = match item {
                 StreamItem::Write(write) => write,
                 StreamItem::Signal(RelaySignal::Deleted(key)) => WriteCommand::deletion(key),
+                StreamItem::Signal(RelaySignal::Withheld(words)) => match WriteCommand::of(words) {
+                    Some(write) if is_lost && own.is_none() => write,
+                    _ => continue,
+                },
                 other => {
                     match other {
                         StreamItem::AmbiguousDeletion(key, _) if !is_batch => items.push(OutgoingItem::Unnoted(key)),
@@ -141,15 +144,30 @@ impl Relay {
         self.now_ms = now_ms;
         let mark = unit.mark().map(|mark| (mark.stamp, mark.applied, mark.filling));
         self.look_through(&unit);
+        // A claim repeats the mark that it finds, whose offsets may be of an earlier stream.
+        let batch = unit.mark().filter(|mark| mark.stamp.batch > 0);
+        if let Some(mark) = batch.filter(|mark| mark.confirmed > self.first[0].applied) {
+            // The decider had a later mark at this point than it has now, so it has lost all that follows.
+            self.histories[0].note_lost_after(&mark.id, mark.applied);
+        }
         // Estimate when the write happened: subtract the last measured lag, less the time since. A delayed write would look new.
         let (lag_ms, seen_ms) = self.scout_lag;
         let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
+        let archived = unit.mark().and_then(|mark| self.take_archived(mark));
         let ClassifiedUnit {
             mut flight,
             mut doubted,
             lost_behind,
-        } = self.scout.classify(unit, &self.ids[0], written_ms);
+        } = self.scout.classify(unit, &self.histories[0], written_ms);
         self.scouted = flight.end;
+        let is_exact = archived.is_some();
+        if let Some(writes) = archived {
+            let is_other = |item: &OutgoingItem| !matches!(item, OutgoingItem::Write(_, WriteOrigin::FormerDecider));
+            flight.items.retain(is_other);
+            doubted.extend(writes.iter().flat_map(WriteCommand::keys).cloned());
+            let item = |write| OutgoingItem::Write(write, WriteOrigin::FormerDecider);
+            flight.items.extend(writes.into_iter().map(item));
+        }
         self.drop_flushed(&mut flight);
         let relay = self.first[1].stamp.relay;
         let is_own = |stamp: BatchStamp| stamp.relay == relay && stamp.batch > 0;
@@ -164,6 +182,7 @@ impl Relay {
                 &flight,
                 behind,
                 mark.is_some_and(|(.., filling)| filling != FillMode::No),
+                is_exact,
             );
         }
         let mut beaten = Beaten::default();
@@ -179,7 +198,7 @@ impl Relay {
         }
         let linked = flight.writes().filter(|write| write.reach == WriteDependency::Linked);
         let linked = Vec::from_iter(linked.flat_map(WriteCommand::keys).cloned());
-        let is_edited = has_stranded || beaten.has_any;
+        let is_edited = has_stranded || is_exact || beaten.has_any;
         if is_edited || !flight.items.is_empty() {
             let flight = Arc::new(flight);
             if is_edited {
@@ -253,14 +272,28 @@ impl Relay {
         *self.counts.unsupported.entry(name).or_default() += 1;
     }
 
-    fn take_lost_batch(&mut self, flight: &InFlightUnit, behind: u64, was_filling: bool) {
+    /// For the first batch that reaches past the decider's fork, returns the lost part of its writes, if an archive has that.
+    fn take_archived(&mut self, batch: &RelayMark) -> Option<Vec<WriteCommand>> {
+        let history = &self.histories[0];
+        let fork = history
+            .shared_until(&batch.id, batch.applied)
+            .filter(|fork| *fork < batch.applied)?;
+        let archived = self.after_fork.take_if(|archived| archived.range.start == fork)?;
+        // The archive is of the follower's last history, which may have branched off that of the batch.
+        let is_in_archive = history.left_since(&batch.id).all(|later| later.offset >= batch.applied);
+        let is_used = is_in_archive && !defects::is_on(Mutation::PartOfBatchSentAgain);
+        archived.into_writes_until(batch.applied).filter(|_| is_used)
+    }
+
+    /// `is_exact`: the batch has only its lost writes already.
+    fn take_lost_batch(&mut self, flight: &InFlightUnit, behind: u64, was_filling: bool, is_exact: bool) {
         if was_filling {
             // Restart the fill: it skipped keys that the decider had deleted, and has again after losing those writes.
             self.begin_filling();
         }
-        if behind < flight.seen && !defects::is_on(Mutation::PartOfBatchSentAgain) {
+        if behind < flight.seen && !is_exact && !defects::is_on(Mutation::PartOfBatchSentAgain) {
             let can_be_read = self.read_behind <= behind;
-            self.straddled = Some(PartlyLostBatch {
+            self.straddled.push(PartlyLostBatch {
                 end: flight.end,
                 kept: behind..flight.seen,
                 commands: can_be_read.then(BTreeMap::new),
@@ -271,8 +304,7 @@ impl Relay {
     /// Returns the offset up to which a side's stream precedes its stranded writes. The last writes there would look newer, because
     /// the note with their time was stranded too.
     pub(super) fn before_stranded(&self, side: RelaySide) -> u64 {
-        let former = self.ids[usize::from(side == RelaySide::Follower)].former.as_ref();
-        former.map_or(0, |(_, next)| next.saturating_sub(1))
+        self.histories[usize::from(side == RelaySide::Follower)].last_fork()
     }
 
     /// Drops the parts of a write replayed by the relay for which a client has just made a newer

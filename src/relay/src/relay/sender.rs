@@ -80,7 +80,7 @@ impl Relay {
             let mut classifier = UnitClassifier::new(self.reread.back().map_or(self.sent_seen, |last| last.seen));
             let edited = self.edited_flights.get(&unit.end).cloned();
             let flight = edited.unwrap_or_else(|| {
-                let mut flight = classifier.classify(unit, &self.ids[0], self.now_ms).flight;
+                let mut flight = classifier.classify(unit, &self.histories[0], self.now_ms).flight;
                 self.drop_flushed(&mut flight);
                 Arc::new(flight)
             });
@@ -252,7 +252,7 @@ impl Relay {
     /// the same order on both sides, so counting them is enough. A command that had no effect on
     /// the follower makes one more write count as kept, so none is applied twice.
     fn has_kept(&mut self, flight: &InFlightUnit, write: &WriteCommand) -> bool {
-        let Some(straddled) = self.straddled.as_mut().filter(|straddled| straddled.end == flight.end) else {
+        let Some(straddled) = self.straddled.iter_mut().find(|straddled| straddled.end == flight.end) else {
             return false;
         };
         let Some(commands) = &mut straddled.commands else {

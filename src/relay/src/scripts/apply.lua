@@ -137,11 +137,15 @@ local function handle_fields(way, key, basis, first, last)
   if way == 'check fields' and gone[1] then signal('h' .. counted(key) .. table.concat(gone)) end
 end
 
--- The follower has acknowledged a write that fails on the decider. The relay saves it.
-local function report_failure(name, first, last, why)
-  local parts = { 'r', counted(name) }
+local function signal_command(letter, name, first, last)
+  local parts = { letter, counted(name) }
   for at = first, last do parts[#parts + 1] = counted(ARGV[at]) end
   signal(table.concat(parts))
+end
+
+-- The follower has acknowledged a write that fails on the decider. The relay saves it.
+local function report_failure(name, first, last, why)
+  signal_command('r', name, first, last)
   if string.find(why, 'not allowed from script', 1, true) then signal('u' .. name) end
 end
 
@@ -194,7 +198,7 @@ local function run_partial(form, at, last)
     if call('PEXPIREAT', key, ARGV[last + 1]) == 1 and call('EXISTS', key) == 0 then signal('g' .. key) end
   elseif wanted == 0 then
     signal('x' .. key)
-    if decides then report_failure(form[2], at, last, 'no such key') end
+    if decides then report_failure(form[2], at, last, 'no such key') else signal_command('p', form[2], at, last) end
   elseif wanted > 1 or not decides then
     signal('g' .. key)
   end

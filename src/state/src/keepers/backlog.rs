@@ -1,7 +1,7 @@
 //! An instance's replication backlog, and the offset in it at which a keeper resumes.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{InstanceInfo, Role};
+use cfgserver_model::{InstanceInfo, Role, RunId};
 
 use super::extent::StreamExtent;
 
@@ -23,6 +23,7 @@ pub struct Backlog {
     /// Offset of the next byte to be written.
     next: u64,
     role: Role,
+    process: RunId,
     /// Whether the backlog can grow further before it discards its oldest byte.
     has_room: bool,
 }
@@ -61,6 +62,7 @@ impl Backlog {
             first: first.ok_or(Self::MISSING)?,
             next: info.primary_offset + 1,
             role: info.role,
+            process: info.run_id.clone(),
             has_room: false,
         })
     }
@@ -81,6 +83,12 @@ impl Backlog {
     /// Whether the instance is a primary, which counts a keeper as a replica.
     pub fn is_of_primary(&self) -> bool {
         self.role == Role::Primary
+    }
+
+    /// Whether the instance is the `recorded` primary, and has another history than `has`. No other instance will go on with that one.
+    pub fn has_left(&self, has: &StreamExtent, recorded: Option<&RunId>) -> bool {
+        // If the keeper follows this instance's successor, it is the record that is behind.
+        recorded == Some(&self.process) && self.is_of_primary() && !has.ids.has(&self.id)
     }
 
     /// Returns the `PSYNC` request for a keeper that holds `has`, or why this instance cannot serve
@@ -140,6 +148,7 @@ mod tests {
 
     fn backlog(id: &str, former: Option<(&str, u64)>, first: u64, next: u64) -> Backlog {
         Backlog {
+            process: RunId::new("a"),
             id: id.to_owned(),
             former: former.map(|(former, end)| (former.to_owned(), end)),
             first,

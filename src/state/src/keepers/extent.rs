@@ -3,6 +3,8 @@
 //! Offsets number bytes from 1, as in Redis: `PSYNC id offset` requests the stream starting at that
 //! byte.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 /// The current and previous replication ids of a history. Every instance with the same bytes at the
@@ -87,6 +89,15 @@ impl StreamExtent {
         self.first = self.first.min(next);
     }
 
+    /// Returns the offsets that it holds of history `id`, which may be the one before the last promotion.
+    pub fn range_of(&self, id: &str) -> Option<Range<u64>> {
+        match &self.ids.former {
+            _ if self.ids.id == id => Some(self.first..self.next),
+            Some((former, end)) if former == id => Some(self.first..self.next.min(*end)),
+            _ => None,
+        }
+    }
+
     /// Whether `offset` belongs to this history but precedes the oldest byte held. An instance may
     /// still have it.
     pub fn starts_after(&self, id: &str, offset: u64) -> bool {
@@ -128,6 +139,10 @@ mod tests {
         ] {
             assert_eq!(extent.offer(id, offset), offer, "{id} {offset}");
         }
+        assert_eq!(
+            ["a", "b", "c"].map(|id| extent.range_of(id)),
+            [Some(101..106), Some(101..107), None]
+        );
         assert!(extent.starts_after("a", 100) && extent.starts_after("b", 100));
         assert!(!extent.starts_after("a", 101) && !extent.starts_after("c", 100));
     }

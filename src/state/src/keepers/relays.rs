@@ -1,8 +1,11 @@
 //! Assigns the relays of joined pools to keepers, and defines the keepers' reports about them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use cfgserver_model::{Address, DurationMs, GroupConfig, GroupName, Instant, OrderBy, RunId, Timestamp, is_default};
+use cfgserver_model::{
+    Address, DurationMs, Fork, Group, GroupConfig, GroupName, Instant, OrderBy, RunId, Switch, Timestamp, is_default,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{KeeperAssignment, KeeperRegistry, login};
@@ -10,6 +13,8 @@ use crate::{JoinedChange, Regions, State};
 
 /// Maximum number of examples of each kind in a report.
 pub const EXAMPLES_MAX: usize = 20;
+/// Number of promotions that a relay is told: enough for a drain and its failback during a partition, and a failover.
+const PROMOTIONS_MAX: usize = 4;
 /// How long the result of a compatibility check is kept after it ends.
 const CHECK_RETENTION_MS: DurationMs = 10_000;
 /// Time within which all keepers have received an operator's request.
@@ -49,6 +54,31 @@ pub struct PairSide {
     pub login: GroupConfig,
     /// The keepers that hold this group's stream, in order of preference.
     pub keepers: Vec<Address>,
+    /// The group's last promotions, oldest first. Nodes before 0.7.0 omit them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub promotions: Vec<Promotion>,
+}
+
+/// Where a promoted process has begun its replication history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promotion {
+    pub process: RunId,
+    pub replid: Arc<str>,
+    pub fork: Fork,
+}
+
+impl Promotion {
+    fn last_of(group: &Group) -> Vec<Self> {
+        let of = |switch: &Switch| {
+            Some(Self {
+                process: switch.to_run_id.clone()?,
+                replid: switch.to_replid.clone()?,
+                fork: switch.fork.clone()?,
+            })
+        };
+        let skipped = group.switches.len().saturating_sub(PROMOTIONS_MAX);
+        group.switches[skipped..].iter().filter_map(of).collect()
+    }
 }
 
 /// Returns the pairs whose relays this keeper runs, keyed by the lesser group name. Pairs are
@@ -80,6 +110,7 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
                     process: group.primary_member().and_then(|member| member.run_id.clone()),
                     login: login(&group.config),
                     keepers,
+                    promotions: Promotion::last_of(group),
                 }
             });
             let pair = RelayPair {
@@ -200,6 +231,9 @@ pub struct SupersededWrites {
     pub file: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub fault: String,
+    /// Whether the group may have lost writes that nobody can count or save. There is no file then, and `fault` says why.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_unknown: bool,
 }
 
 /// The result of checking groups' streams for commands that are unsafe in joined pools.

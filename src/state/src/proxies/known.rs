@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{DurationMs, Instant, NodeId, Term};
 
-use crate::proxies::{
-    AGENT_TIMEOUT_MS, COOLDOWN_MS_MAX, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyUpdate,
-};
+use crate::proxies::{AGENT_TIMEOUT_MS, COOLDOWN_MS_MAX, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyUpdate};
 
 /// Maximum proxies of each kind that a node tracks. Further ones work normally, but are not listed.
 const PROXIES_MAX: usize = 10_000;

@@ -16,7 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::{UnroutedReason, UnroutedServer};
 use crate::State;
 use crate::proxies::report::state_word;
-use crate::proxies::{AGENT_TIMEOUT_MS, FORGET_AFTER_MS, Fork, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate, Subscribers};
+use crate::proxies::{
+    AGENT_TIMEOUT_MS, FORGET_AFTER_MS, Fork, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate, Subscribers,
+};
 
 /// How long a permission to restart lasts. A new leader grants none until those of its predecessor
 /// have expired.

@@ -102,6 +102,7 @@ mod tests {
                 fork: None,
                 from_run_id: None,
                 to_run_id: None,
+                to_replid: None,
             });
             let times = ClockReading {
                 log: Timestamp(1_000),

@@ -92,6 +92,22 @@ async fn a_planned_change_waits_for_permission_and_a_failover_does_not() {
     assert!(!output.status().pools["alpha"].waits);
 }
 
+#[tokio::test]
+async fn a_proxy_that_cannot_start_gets_the_next_change_without_permission() {
+    let folder = folder();
+    folder.script("proxy", "grep -q new \"$1\" && exit 1\nexec sleep 60");
+    let config = folder.proxy("run = [\"./proxy\", \"{file}\"]");
+    let mut output = started(&config, &known(document(5, "fnv1a_64", &TWO))).await;
+    output.permit_restart(true);
+    output.apply(&known(document(6, "fnv1a_64", &THREE))).await;
+    assert_ne!(folder.read("proxy.yml"), POOL);
+    eventually("it has ended", || output.status().child.unwrap().pid.is_none()).await;
+    output.permit_restart(false);
+    output.apply(&known(document(7, "fnv1a_64", &TWO))).await;
+    assert_eq!(folder.read("proxy.yml"), POOL);
+    output.stop().await;
+}
+
 /// The table after the primary of the first server has moved.
 fn after_switch(servers: &[(&str, &str)]) -> RoutingTable {
     let servers = [&[("one", "10.0.0.9")], &servers[1..]].concat();

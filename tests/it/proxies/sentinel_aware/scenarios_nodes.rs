@@ -169,6 +169,15 @@ fn a_node_without_a_leader_lets_its_subscribers_go_only_when_it_sees_a_promotion
         wait_until("the proxy tries again", FAILOVER, || proxy.connected_since(settled));
     }
     assert_eq!(node.primary_of("pool-one"), 0);
+    let listed = node.call(&["SENTINEL", "REPLICAS", "pool-one"]);
+    let promoted = stage.groups[0].members[1].port.to_string();
+    assert!(
+        listed
+            .items()
+            .iter()
+            .all(|replica| replica.field("port") != Some(&promoted)),
+        "{listed}"
+    );
     let flags = node.call(&["SENTINEL", "MASTER", "pool-one"]);
     assert!(flags.field("flags").unwrap().contains("o_down"), "{flags}");
     assert_eq!(node.primary_of("pool-two"), stage.groups[1].members[0].port);

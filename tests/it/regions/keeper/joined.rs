@@ -1,11 +1,13 @@
 //! Joined pools on real instances, with clients that write in both regions.
 
+mod accidents;
 mod applications;
 mod bad_input;
 mod caches;
 mod libraries;
 mod regions;
 mod restarts;
+mod stream_ids;
 mod writers;
 
 use std::path::{Path, PathBuf};
@@ -46,6 +48,12 @@ macro_rules! with_releases {
             $(#[$attribute])*
             fn rate_limits_presence_and_field_ttls_are_right_before_and_after_a_partition() {
                 super::on($server, super::applications::limit_and_track_users);
+            }
+
+            #[test]
+            $(#[$attribute])*
+            fn replication_ids_follow_the_rules_of_the_simulator() {
+                super::on($server, super::stream_ids::follow_the_rules);
             }
 
             #[test]

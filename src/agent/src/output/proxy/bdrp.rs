@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use cfgserver_model::{Address, DurationMs, Instant};
 
-use super::ManagedProxy;
+use super::{ManagedProxy, ProxyKind};
 use crate::RoutingTable;
-use crate::config::{PaceConfig, ProxyKind};
+use crate::config::PaceConfig;
 use crate::output::plan::{OutputPlan, ServerDifference};
 
 /// How long BDRP may take to record a switch in its file. One that has not by then has lost its node.

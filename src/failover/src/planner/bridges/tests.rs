@@ -149,6 +149,7 @@ fn a_former_primary_that_is_back_is_the_bridge_of_those_that_follow_it() {
         fork: None,
         from_run_id: None,
         to_run_id: None,
+        to_replid: None,
     });
     assert_eq!(fleet.proposed(), Some(vec![BRIDGE]));
 }

@@ -160,10 +160,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
         builder.wake_by(deadline);
         return true;
     }
-    if let Some(successor) = promoted_meanwhile(builder) {
-        if let Some(command) = adopt::adopt(builder, successor) {
-            builder.propose(command);
-        }
+    if adopts_promoted(builder) {
         return true;
     }
     let selection = select(
@@ -183,15 +180,36 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     true
 }
 
-/// Returns the replica that an operator promoted while the primary was down and no leader could adopt it, if it has all that the
-/// primary came back with.
-fn promoted_meanwhile(builder: &PlanBuilder<'_>) -> Option<Address> {
-    let returned = builder.state.suspect_primary.as_ref().filter(|returned| returned.is_restarted)?;
-    match returned.began_with {
-        InitialData::AtMost(_) | InitialData::Blank => adopt::promoted_from(builder, 0),
-        InitialData::Until(saved) => adopt::promoted_from(builder, saved),
-        InitialData::Unknown => None,
+/// Adopts a replica that an operator promoted while the primary was down and no leader could see that, if it has all that the primary
+/// came back with. Returns whether other planning has to wait.
+fn adopts_promoted(builder: &mut PlanBuilder<'_>) -> bool {
+    let returned = builder
+        .state
+        .suspect_primary
+        .as_ref()
+        .filter(|returned| returned.is_restarted);
+    let Some((returned, (primary, _))) = returned.zip(builder.info(builder.group.primary)) else {
+        return false;
+    };
+    let (saved, is_unused) = match returned.began_with {
+        InitialData::AtMost(0) | InitialData::Blank => (0, returned.is_emptied),
+        InitialData::Until(saved) => (saved, primary.primary_offset <= saved),
+        InitialData::AtMost(_) | InitialData::Unknown => return false,
+    };
+    let (until, is_recent) = (returned.replaceable_until, builder.now < returned.replaceable_until);
+    let Some(successor) = adopt::promoted_from(builder, saved).filter(|_| is_unused || is_recent) else {
+        return false;
+    };
+    if let Some(command) = adopt::adopt(builder, successor) {
+        builder.propose(command);
+        return true;
     }
+    // The votes that show which nodes reach it may be on their way.
+    let until = until.max(builder.state.took_over_at.plus(SHORT_GAP_MS));
+    if builder.now < until {
+        builder.wake_by(until);
+    }
+    builder.now < until
 }
 
 /// Whether a connected replica has more data than the suspect primary.

@@ -164,6 +164,7 @@ mod tests {
                 fork: None,
                 from_run_id: None,
                 to_run_id: Some(RunId::new(promoted)),
+                to_replid: None,
             });
             let (mut primary, mut former) = (healthy_info("a", Role::Primary), healthy_info("b", Role::Primary));
             (primary.keys, former.lineage) = (0, None);

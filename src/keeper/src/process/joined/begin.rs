@@ -1,6 +1,8 @@
 //! Relay startup: claims both sides, determines where to resume, opens both streams, and writes the
 //! first marks.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use cfgserver_io::random;
 use cfgserver_model::pools::UNSETTLED_SET_KEY;
@@ -9,7 +11,7 @@ use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_relay::{
     APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillMode, LOOKUP_SCRIPT, MEMBERS_SCRIPT,
-    ObservedSide, RelayMark, RelaySide, StartPlan,
+    ObservedSide, RelayMark, RelaySide, SideHistory, StartPlan, WritesAfterFork,
 };
 use cfgserver_state::keepers::{PairSide, RelayPair, ReplicationIds, SupersededWrites};
 use tracing::{info, warn};
@@ -18,7 +20,7 @@ use super::super::Keeper;
 use super::RelayStopReason;
 use super::primary::{FIRST_CURSOR, PrimaryConnection, REPLY_TIMEOUT, arg, bulks, milliseconds};
 use super::stranded::{self, Stranded};
-use super::streams::{KeeperStream, OpenStreamError};
+use super::streams::{KeeperStream, OpenStreamError, keeper_targets};
 
 /// History counts as lost only after no keeper has had it for this long, since the one that has it
 /// may be restarting.
@@ -74,9 +76,9 @@ pub(super) struct StartedRelay {
     pub(super) unsettled_keys: Vec<Bytes>,
     /// Whether the follower has restarted without data, so that all its keys are new writes.
     pub(super) has_only_new_keys: bool,
-    /// The stranded writes of each side.
-    pub(super) stranded: [Option<Stranded>; 2],
-    /// Stranded writes that an earlier start has saved, and that no relay will deliver.
+    pub(super) stranded: Vec<Stranded>,
+    pub(super) after_fork: Option<WritesAfterFork>,
+    /// Losses that no relay will repair: stranded writes that an earlier start has saved, and those of unknown size.
     pub(super) abandoned: Vec<SupersededWrites>,
 }
 
@@ -149,25 +151,35 @@ pub(super) async fn start_relay(
         Some(_) => {}
         None => gaps.mark = None,
     }
+    for side in 0..2 {
+        let (own, mark) = (&seen[side], seen[1 - side].found.mark.as_ref());
+        if mark.is_some_and(|mark| own.found.history.is_interrupted_since(&mark.id)) {
+            seen[side].found.stream_start = find_stream_start(keeper, &pair.sides[side], &own.found).await?;
+        }
+    }
     let (start, [feed, other_feed]) = open_streams(keeper, pair, wish, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
     let names = match start.marks[follower].filling {
         FillMode::No if seen[follower].found.has_unsettled_keys => names(&mut primaries[follower]).await?,
         _ => Vec::new(),
     };
-    let mut stranded = [None, None];
-    for (side, range) in start.stranded.iter().enumerate() {
-        if let Some(range) = range {
+    let (mut stranded, mut unknown) = (Vec::new(), Vec::new());
+    for ((side, losses), history) in pair.sides.iter().zip(&start.losses).zip(&start.histories) {
+        for range in &losses.stranded {
             let now = keeper.clock.now();
             let may_fail = now.since(*gaps.archives.get_or_insert(now)) >= GONE_MS;
-            stranded[side] = stranded::read(keeper, &pair.sides[side], range, may_fail).await?;
-            let later = stranded::save_later_histories(keeper, &pair.sides[side], range, &start.ids[side]).await;
-            gaps.stranded
-                .retain(|saved| later.iter().all(|new| new.file != saved.file));
-            gaps.stranded.extend(later);
+            stranded.extend(stranded::read(keeper, side, range, may_fail).await?);
         }
+        unknown.extend(stranded::unknown_loss(keeper, side, losses, history).await);
     }
-    let files = Vec::from_iter(stranded.iter().flatten().map(|one: &Stranded| one.saved.clone()));
+    let mut after_fork = start
+        .after_fork
+        .clone()
+        .map(|(id, range)| WritesAfterFork::new(&id, range));
+    if let Some(writes) = &mut after_fork {
+        stranded::read_after_fork(keeper, &pair.sides[decider], writes).await;
+    }
+    let files = Vec::from_iter(stranded.iter().map(|one| one.saved.clone()));
     let is_current = |saved: &SupersededWrites| files.iter().any(|file| file.file == saved.file);
     gaps.stranded.retain(|saved| !is_current(saved));
     gaps.stranded.extend(files.iter().cloned());
@@ -207,14 +219,16 @@ pub(super) async fn start_relay(
         has_started_empty,
         ..
     } = &seen[follower];
-    let has_lost_history = |mark: &RelayMark| mark.epoch == start.marks[decider].epoch && !mark.refers_to(&found.ids);
+    let has_lost_history = |mark: &RelayMark| {
+        mark.epoch == start.marks[decider].epoch && found.history.shared_until(&mark.id, 0).is_none()
+    };
     let has_only_new_keys =
         *has_started_empty && !has_mark && seen[decider].found.mark.as_ref().is_some_and(has_lost_history);
     let claimed = |side: usize, primary, feed, scripts| ClaimedSide {
         primary,
         feed,
         scripts,
-        id: seen[side].found.ids.id.clone(),
+        id: seen[side].found.history.id.clone(),
         time: times[side],
         was_empty: seen[side].found.is_empty && !start.flushes,
         release: seen[side].info.release.clone(),
@@ -234,7 +248,8 @@ pub(super) async fn start_relay(
         unsettled_keys: names,
         has_only_new_keys,
         stranded,
-        abandoned: abandoned.collect(),
+        after_fork,
+        abandoned: abandoned.chain(unknown).collect(),
     })
 }
 
@@ -303,12 +318,14 @@ async fn look(
         )));
     }
     let lineage = facts.lineage.as_ref().ok_or_else(|| primary.unexpected_reply())?;
+    let ids = ReplicationIds {
+        id: lineage.replid.to_string(),
+        former: lineage.replid2.as_ref().map(|id| (id.to_string(), facts.second_offset)),
+    };
     let found = ObservedSide {
         mark,
-        ids: ReplicationIds {
-            id: lineage.replid.to_string(),
-            former: lineage.replid2.as_ref().map(|id| (id.to_string(), facts.second_offset)),
-        },
+        history: SideHistory::new(&ids, &facts.run_id, &side.promotions),
+        stream_start: None,
         head: facts.primary_offset,
         retained_after: 0,
         is_empty: keys_per_database(&String::from_utf8_lossy(info))
@@ -324,6 +341,42 @@ async fn look(
         has_mark,
         has_started_empty: String::from_utf8_lossy(info).contains("\nrdb_last_load_keys_loaded:0\r"),
     })
+}
+
+/// Returns the offset after which the keepers have a side's new stream, if a command begins there. It does unless they connected only
+/// after its backlog was full.
+async fn find_stream_start(
+    keeper: &Keeper,
+    side: &PairSide,
+    found: &ObservedSide,
+) -> Result<Option<u64>, RelayStopReason> {
+    let (id, tls) = (&found.history.id, &keeper.config.tls);
+    let open = async |after: u64| match KeeperStream::open(side, RelaySide::Follower, id, after, tls).await {
+        Ok(feed) => Ok(Some(feed)),
+        Err(OpenStreamError::Gone) => Ok(None),
+        Err(OpenStreamError::Fault(why)) => Err(RelayStopReason::Fault(why)),
+    };
+    // This fails until a keeper follows the new stream.
+    open(found.head).await?;
+    let mut starts = BTreeSet::new();
+    for (_, target) in keeper_targets(side, tls) {
+        let current = stranded::list_later(&target, side, id)
+            .await
+            .and_then(|mut all| all.pop());
+        starts.extend(
+            current
+                .filter(|(its, _)| its == id)
+                .map(|(_, first)| first.saturating_sub(1)),
+        );
+    }
+    for start in starts.into_iter().filter(|start| *start < found.head) {
+        if let Some(mut feed) = open(start).await?
+            && let Ok(Ok(())) = tokio::time::timeout(REPLY_TIMEOUT, feed.receive()).await
+        {
+            return Ok(Some(start));
+        }
+    }
+    Ok(None)
 }
 
 /// Plans the start and opens both streams, replanning when a required offset is no longer
@@ -348,7 +401,7 @@ async fn open_streams(
                 } else {
                     RelaySide::Follower
                 },
-                &found[side].ids.id,
+                &found[side].history.id,
                 start.read_after[side],
                 &keeper.config.tls,
             )
@@ -367,8 +420,8 @@ async fn open_streams(
         let mut patient = None;
         for side in (0..2).filter(|side| !feeds[*side]) {
             let (found, gap) = (&mut seen[side].found, &mut gaps.streams[side]);
-            gap.take_if(|(id, _)| *id != found.ids.id);
-            let (_, since) = gap.get_or_insert_with(|| (found.ids.id.clone(), now));
+            gap.take_if(|(id, _)| *id != found.history.id);
+            let (_, since) = gap.get_or_insert_with(|| (found.history.id.clone(), now));
             if now.since(*since) < GONE_MS || start.read_after[side] >= found.head {
                 patient = Some(&pair.sides[side]);
             }

@@ -38,6 +38,8 @@ const FIRST_COMPARE_DELAY_MS: DurationMs = 10_000;
 const SUSPECTS_MAX: usize = 1_000;
 /// Wait before rechecking differing keys. Longer than any write takes while the relay keeps up.
 const SETTLE: Duration = Duration::from_millis(1_200);
+/// How long a write takes to reach the other side, beyond the relay's lag.
+const ARRIVAL_MS: DurationMs = 200;
 /// Prefix of a digest that says nothing about the value.
 const OPAQUE: &[u8] = b"?";
 /// Prefix of a digest that covers only the size of a big key.
@@ -227,11 +229,20 @@ impl KeyScanner<'_> {
         keys: &[Bytes],
         is_for_absent: bool,
     ) -> Result<(), RelayStopReason> {
+        let is_replaced = |[own, others]: [&Bytes; 2]| {
+            let may_differ = own != others || others.starts_with(OPAQUE);
+            may_differ && !others.is_empty() && (own.is_empty() || !is_for_absent)
+        };
+        let mut suspects = Vec::new();
         for keys in keys.chunks(HURRIED_KEYS) {
-            let is_replaced = |[own, others]: [&Bytes; 2]| {
-                let may_differ = own != others || others.starts_with(OPAQUE);
-                may_differ && !others.is_empty() && (own.is_empty() || !is_for_absent)
-            };
+            suspects.extend(by_digests(both, keys, is_replaced).await?);
+        }
+        if !suspects.is_empty() {
+            // A key also differs while a write to it is on its way.
+            let lag_ms = lock(&self.shared.relay).lag_ms();
+            tokio::time::sleep(Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE)).await;
+        }
+        for keys in suspects.chunks(HURRIED_KEYS) {
             let mut commands = Vec::new();
             for keys in by_digests(both, keys, is_replaced).await?.chunks(COMPARED_KEYS) {
                 let requests = keys

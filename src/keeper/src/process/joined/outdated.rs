@@ -44,6 +44,7 @@ pub(super) async fn save(keeper: &Keeper, group: &GroupName, commands: Vec<Vec<B
         keeper: keeper.config.address.to_string(),
         file,
         fault,
+        is_unknown: false,
     });
 }
 
@@ -62,7 +63,8 @@ pub(super) fn stranded_path(keeper: &Keeper, group: &GroupName, range: &Stranded
 /// Whether two reports are listed as one, with the newer file. An operator can derive the names of the other daily files from it, but not
 /// that of a file of stranded writes.
 pub(super) fn are_listed_together(one: &SupersededWrites, other: &SupersededWrites) -> bool {
-    let is_daily = |saved: &SupersededWrites| !saved.file.ends_with(&format!("{STRANDED}.{ENDING}"));
+    let is_daily =
+        |saved: &SupersededWrites| !saved.is_unknown && !saved.file.ends_with(&format!("{STRANDED}.{ENDING}"));
     one.group == other.group && (one.file == other.file || is_daily(one) && is_daily(other))
 }
 

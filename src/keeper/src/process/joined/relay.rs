@@ -303,7 +303,8 @@ impl RelaySession<'_> {
             mut sides,
             unsettled_keys: names,
             has_only_new_keys,
-            mut stranded,
+            stranded,
+            after_fork,
             abandoned,
         } = begun;
         let (clock, place) = (self.keeper.clock, start.decider);
@@ -313,10 +314,13 @@ impl RelaySession<'_> {
         abandoned
             .into_iter()
             .for_each(|saved| lock(self.account).record_outdated(saved));
-        stranded.swap(0, place);
-        for (side, stranded) in [RelaySide::Decider, RelaySide::Follower].into_iter().zip(stranded) {
-            let Some(Stranded { writes, saved }) = stranded else {
-                continue;
+        if let Some(writes) = after_fork {
+            relay.set_writes_after_fork(writes);
+        }
+        for Stranded { group, writes, saved } in stranded {
+            let side = match group == self.pair.sides[place].group {
+                true => RelaySide::Decider,
+                false => RelaySide::Follower,
             };
             match writes {
                 Some(writes) => {

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
+use cfgserver_model::GroupName;
 use cfgserver_model::resp::{Reply, encode_request, request};
 use cfgserver_redis::{InstanceTarget, Link};
-use cfgserver_relay::{StrandedRange, StrandedWrites};
-use cfgserver_state::keepers::{PairSide, ReplicationIds, SupersededWrites};
+use cfgserver_relay::{SideHistory, SideLosses, StrandedRange, StrandedWrites, WritesAfterFork};
+use cfgserver_state::keepers::{PairSide, SupersededWrites};
 use tracing::warn;
 
 use super::super::Keeper;
@@ -17,8 +18,9 @@ use super::primary::{BULK_REPLY_TIMEOUT, REPLY_TIMEOUT};
 use super::streams::{CommandSplitter, keeper_targets};
 use super::{RelayStopReason, outdated};
 
-/// The stranded writes of one side.
+/// The stranded writes of one history.
 pub(super) struct Stranded {
+    pub(super) group: GroupName,
     /// `None` if they cannot be delivered.
     pub(super) writes: Option<StrandedWrites>,
     pub(super) saved: SupersededWrites,
@@ -77,43 +79,41 @@ pub(super) async fn read(
     reader.save(true).await;
     let ArchiveReader { writes, saved, .. } = reader;
     let writes = (range.may_deliver && writes.can_be_delivered()).then_some(writes);
-    Ok((saved.writes > 0).then_some(Stranded { writes, saved }))
+    let group = side.group.clone();
+    Ok((saved.writes > 0).then_some(Stranded { group, writes, saved }))
 }
 
-/// Saves the writes of the histories that a side has begun and lost after that of `range`, as in a second power cut. They are not
-/// delivered, because nothing shows how much of them the side still has. `ids` are its current ones.
-pub(super) async fn save_later_histories(
+/// Returns the report that a side has lost writes which cannot be counted, if it has: as after a second power cut in one partition.
+pub(super) async fn unknown_loss(
     keeper: &Keeper,
     side: &PairSide,
-    range: &StrandedRange,
-    ids: &ReplicationIds,
-) -> Vec<SupersededWrites> {
-    let mut firsts = BTreeMap::<String, u64>::new();
-    for (_, target) in keeper_targets(side, &keeper.config.tls) {
-        // Reading `range` has already waited for a keeper that fails.
-        for (id, first) in list_later(&target, side, &range.id).await.unwrap_or_default() {
-            firsts
-                .entry(id)
-                .and_modify(|known| *known = first.min(*known))
-                .or_insert(first);
+    losses: &SideLosses,
+    history: &SideHistory,
+) -> Option<SupersededWrites> {
+    let mut is_unknown = losses.is_unknown;
+    // The nodes report what a failover has lost.
+    let is_promoted = side.promotions.last().map(|last| &last.process) == side.process.as_ref();
+    if let Some(range) = losses.stranded.first().filter(|_| !is_promoted) {
+        for (_, target) in keeper_targets(side, &keeper.config.tls) {
+            // Reading `range` has already waited for a keeper that fails.
+            let later = list_later(&target, side, &range.id).await.unwrap_or_default();
+            // The last entry is the keeper's current history, which may be outdated.
+            let mut archived = later.iter().rev().skip(1);
+            is_unknown |= archived.any(|(id, _)| history.shared_until(id, 0).is_none());
         }
     }
-    firsts.remove(&ids.id);
-    let mut files = Vec::new();
-    for (id, first) in firsts {
-        let fork = ids.former.as_ref().filter(|(former, _)| *former == id);
-        let lost = StrandedRange {
-            after: fork.map_or(first, |(_, next)| *next).saturating_sub(1),
-            id,
-            may_deliver: false,
-        };
-        let read = read(keeper, side, &lost, true).await;
-        files.extend(read.ok().flatten().map(|stranded| stranded.saved));
-    }
-    files
+    is_unknown.then(|| SupersededWrites {
+        group: side.group.to_string(),
+        at: keeper.clock.wall(),
+        keeper: keeper.config.address.to_string(),
+        fault: "its replication history changed twice while replication was stopped".to_owned(),
+        is_unknown,
+        ..SupersededWrites::default()
+    })
 }
 
-async fn list_later(target: &InstanceTarget, side: &PairSide, id: &str) -> Option<Vec<(String, u64)>> {
+/// Returns the id and the first offset of each history that a keeper has archived after history `id`, and of its current one.
+pub(super) async fn list_later(target: &InstanceTarget, side: &PairSide, id: &str) -> Option<Vec<(String, u64)>> {
     let mut link = Link::connect_for_data(target, REPLY_TIMEOUT).await.ok()?;
     let asked = request([ARCHIVED_COMMAND, side.group.as_str(), id]);
     let Reply::Array(entries) = link.call(&[asked], BULK_REPLY_TIMEOUT).await.ok()?.pop()? else {
@@ -126,6 +126,35 @@ async fn list_later(target: &InstanceTarget, side: &PairSide, id: &str) -> Optio
     entries.iter().map(entry).collect()
 }
 
+/// Reads the first writes that a side has lost at its fork, as far as its keepers have them.
+pub(super) async fn read_after_fork(keeper: &Keeper, side: &PairSide, writes: &mut WritesAfterFork) {
+    let (id, after) = (writes.id.clone(), writes.range.start);
+    let (mut next, mut commands) = (after + 1, CommandSplitter::after(after));
+    for (_, target) in keeper_targets(side, &keeper.config.tls) {
+        let Ok(mut link) = Link::connect_for_data(&target, REPLY_TIMEOUT).await else {
+            continue;
+        };
+        while let Ok(Some(bytes)) = read_part(&mut link, side, &id, next).await {
+            next += bytes.len() as u64;
+            let pushed = commands.push(&bytes, |command| writes.push(command.args, command.end));
+            if pushed.is_err() || !writes.wants_more() {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the next bytes of an archived history; `None` if the keeper has no more.
+async fn read_part(link: &mut Link, side: &PairSide, id: &str, offset: u64) -> anyhow::Result<Option<Bytes>> {
+    let asked = request([ARCHIVED_COMMAND, side.group.as_str(), id, &offset.to_string()]);
+    match link.call(&[asked], BULK_REPLY_TIMEOUT).await?.pop() {
+        Some(Reply::Bulk(bytes)) => Ok(Some(bytes)),
+        // A keeper before 0.6.0 replies with ERR.
+        Some(Reply::Error(why)) if !why.starts_with("ERR") => anyhow::bail!("{why}"),
+        _ => Ok(None),
+    }
+}
+
 pub(super) async fn remove(saved: &SupersededWrites) {
     let file = saved.file.clone();
     _ = tokio::task::spawn_blocking(move || std::fs::remove_file(file)).await;
@@ -134,24 +163,13 @@ pub(super) async fn remove(saved: &SupersededWrites) {
 impl ArchiveReader<'_> {
     async fn read_from(&mut self, target: &InstanceTarget) -> anyhow::Result<()> {
         let mut link = Link::connect_for_data(target, REPLY_TIMEOUT).await?;
-        loop {
-            let asked = request([
-                ARCHIVED_COMMAND,
-                self.side.group.as_str(),
-                self.id,
-                &self.next.to_string(),
-            ]);
-            let bytes = match link.call(&[asked], BULK_REPLY_TIMEOUT).await?.pop() {
-                Some(Reply::Bulk(bytes)) => bytes,
-                // A keeper before 0.6.0 replies with ERR.
-                Some(Reply::Error(why)) if !why.starts_with("ERR") => anyhow::bail!("{why}"),
-                _ => return Ok(()),
-            };
+        while let Some(bytes) = read_part(&mut link, self.side, self.id, self.next).await? {
             self.next += bytes.len() as u64;
             self.commands
                 .push(&bytes, |command| self.writes.push(command.args, command.end))?;
             self.save(false).await;
         }
+        Ok(())
     }
 
     async fn save(&mut self, is_last: bool) {

@@ -82,6 +82,7 @@ impl Switching {
             fork: None,
             from_run_id: None,
             to_run_id: None,
+            to_replid: None,
         });
         let extra = self.group.switches.len().saturating_sub(Group::SWITCHES_MAX);
         self.group.switches.drain(..extra);

@@ -130,6 +130,7 @@ pub(super) fn group() -> Group {
             }),
             from_run_id: Some(run_id('b')),
             to_run_id: None,
+            to_replid: None,
         }],
         abort: Some(AbortedFailover {
             epoch: 69_999,

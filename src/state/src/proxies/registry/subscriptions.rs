@@ -149,8 +149,9 @@ impl ProxyRegistry {
         if self.missing.values().all(BTreeSet::is_empty) {
             return;
         }
-        let is_subscribed =
-            |known: &&RegisteredProxy| known.fork() == Some(Fork::Bdrp) && known.is_sentinel_aware() && !known.is_gone(now);
+        let is_subscribed = |known: &&RegisteredProxy| {
+            known.fork() == Some(Fork::Bdrp) && known.is_sentinel_aware() && !known.is_gone(now)
+        };
         let hosts = BTreeSet::from_iter(self.proxies.values().filter(is_subscribed).map(RegisteredProxy::host));
         for (former, subscribers) in &mut self.missing {
             subscribers.retain(|one| match one.kind {

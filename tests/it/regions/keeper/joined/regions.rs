@@ -25,10 +25,22 @@ pub(super) struct Regions {
 impl Regions {
     /// Both pools are managed, and not joined.
     pub(super) fn start(lab: &Lab, server: &Path, instances: usize) -> Self {
+        Self::start_with(lab, server, instances, "")
+    }
+
+    /// The same with one more line in each `redis.conf`.
+    pub(super) fn start_with(lab: &Lab, server: &Path, instances: usize, option: &str) -> Self {
         let instances = HOSTS.map(|host| {
             let own = [format!("bind 127.0.0.1 {host}"), format!("replica-announce-ip {host}")];
             let start = |more: &str| {
-                let lines = [&own[0], &own[1], "appendonly no", "repl-backlog-size 64mb", more];
+                let lines = [
+                    &own[0],
+                    &own[1],
+                    "appendonly no",
+                    "repl-backlog-size 64mb",
+                    option,
+                    more,
+                ];
                 Redis::start_program(lab, server, &lines)
             };
             let mut all = vec![start("")];
@@ -61,6 +73,22 @@ impl Regions {
 
     pub(super) fn join(&self) {
         self.node.apply_fleet(&self.file(true));
+    }
+
+    pub(super) fn group(side: usize) -> String {
+        format!("{}-s1", POOLS[side])
+    }
+
+    /// Shortens the wait for a primary that has more data than its replica.
+    pub(super) fn accept_loss_soon(&self, side: usize) {
+        let words = [
+            "SENTINEL",
+            "SET",
+            &Self::group(side),
+            "accept-loss-after-milliseconds",
+            "1000",
+        ];
+        assert!(self.node.call(&words).is_ok());
     }
 
     pub(super) fn file(&self, is_joined: bool) -> String {
@@ -140,7 +168,7 @@ impl Regions {
     pub(super) fn wait_for_failover(&mut self, side: usize) {
         self.instances[side].swap(0, 1);
         wait_until("the replica is the primary", FAILOVER, || {
-            self.node.primary_of(&format!("{}-s1", POOLS[side])) == self.primary(side).port
+            self.node.primary_of(&Self::group(side)) == self.primary(side).port
         });
     }
 

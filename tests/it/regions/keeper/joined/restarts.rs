@@ -89,7 +89,7 @@ fn write_last(regions: &Regions, side: usize, last: &str) {
 }
 
 #[test]
-fn writes_between_two_power_cuts_are_counted_and_saved() {
+fn writes_between_two_power_cuts_are_reported_as_an_unknown_loss() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
     regions.wait_running();
@@ -103,10 +103,12 @@ fn writes_between_two_power_cuts_are_counted_and_saved() {
         regions.instances[NJ][0].restart();
     }
     regions.mend();
-    let saved = wait_for("they are listed", FAILOVER, || {
-        std::fs::read_to_string(regions.row()["lost"][0]["file"].as_str()?).ok()
+    wait_until("the loss is listed", FAILOVER, || {
+        regions
+            .run(&["lost"])
+            .1
+            .contains("carts-nj-s1: writes may have been lost")
     });
-    assert!(saved.contains("between the cuts"), "{saved}");
     regions.wait_equal();
     assert_eq!(regions.get(BJ, "last"), "before the first cut");
 }
@@ -136,21 +138,12 @@ fn writes_that_only_a_keeper_has_after_a_power_cut_reach_both_regions() {
     regions.expect(&["lost"], 0, "No lost writes");
 }
 
-/// These writes should be delivered or saved too. But a replica that is promoted straight from its snapshot has no backlog, and Redis
-/// discards both replication ids when it creates one. If that precedes the relay's start, the new primary looks as if it had
-/// restarted from an append-only file, and the keeper's history is not read.
+/// A replica that is promoted straight from its snapshot has no backlog, and Redis discards both replication ids when it creates one.
 #[test]
-fn expected_failure_writes_that_only_a_keeper_has_are_lost_if_a_restarted_replica_is_promoted() {
+fn writes_that_only_a_keeper_has_reach_both_regions_if_a_restarted_replica_is_promoted() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 2);
-    let short_wait = [
-        "SENTINEL",
-        "SET",
-        "carts-bj-s1",
-        "accept-loss-after-milliseconds",
-        "1000",
-    ];
-    assert!(regions.node.call(&short_wait).is_ok());
+    regions.accept_loss_soon(BJ);
     regions.wait_running();
     regions.wait_equal();
     let primary = regions.primary(BJ).port;
@@ -165,26 +158,113 @@ fn expected_failure_writes_that_only_a_keeper_has_are_lost_if_a_restarted_replic
     regions.instances[BJ][1].restart();
     regions.node.thaw();
     regions.wait_for_failover(BJ);
+    regions.call(BJ, &["SET", "unstreamed", "yes"]);
     regions.instances[BJ][1].restart();
     wait_until("the former primary has made Redis create a backlog", FAILOVER, || {
         regions.primary(BJ).info("repl_backlog_active") == "1"
     });
     regions.keepers[BJ].restart();
-    // If a batch has crossed since the snapshot, an operator must choose the region to keep.
-    regions.call(BJ, &["SET", "resumed", "yes"]);
-    wait_until("replication resumes", FAILOVER, || {
-        if regions.run(&["joined", "carts"]).1.contains("--fill") {
-            regions.run(&["joined", "carts", "--fill", "carts-nj", "--yes"]);
-        }
-        regions.get(NJ, "resumed") == "yes"
+    wait_until("the write is delivered", FAILOVER, || {
+        regions.get(NJ, "last") == "stranded"
     });
     regions.wait_equal();
-    let found = [BJ, NJ].map(|side| regions.get(side, "last"));
-    assert_eq!(found, ["", ""], "this no longer fails");
-    let row = regions.row();
-    let files = row["lost"].as_array().into_iter().flatten();
-    let mut saved = files.map(|lost| std::fs::read_to_string(lost["file"].as_str().unwrap()).unwrap());
-    assert!(!saved.any(|text| text.contains("stranded")), "{row}");
+    assert_eq!(regions.get(NJ, "unstreamed"), "yes");
+}
+
+#[test]
+fn an_old_write_of_the_other_region_does_not_replace_one_from_after_a_restart() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::start_with(&lab, Path::new("redis-server"), 1, "repl-backlog-size 128kb");
+    regions.join();
+    regions.wait_running();
+    regions.cut();
+    write_last(&regions, NJ, "older");
+    restart_with_all_data(&mut regions, BJ);
+    // Writes that are less than 1.5 s apart count in the order of their arrival.
+    holds_for("time passes", Duration::from_secs(3), || {
+        regions.get(NJ, "last") == "older"
+    });
+    wait_until("the keeper follows the new stream", FAILOVER, || {
+        regions.primary(BJ).info("slave0").contains("state=online")
+    });
+    holds_for("it notes the times of writes", Duration::from_secs(2), || {
+        regions.call(BJ, &["SET", "last", "newer"]).is_ok()
+    });
+    // The backlog no longer has the start of the stream.
+    for _ in 0..20 {
+        regions.fill(BJ, "filler:", 300);
+    }
+    regions.mend();
+    regions.wait_equal();
+    assert_eq!(regions.get(NJ, "last"), "newer");
+}
+
+#[test]
+fn a_second_restart_from_one_snapshot_loses_nothing_that_the_other_region_has() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    regions.call(NJ, &["SAVE"]);
+    for _ in 0..2 {
+        regions.keepers[NJ].kill();
+        regions.instances[NJ][0].kill();
+        regions.instances[NJ][0].restart();
+        regions.call(NJ, &["INCR", "sum"]);
+        regions.keepers[NJ].restart();
+        regions.wait_running();
+        regions.wait_equal();
+    }
+    assert_eq!(regions.get(BJ, "sum"), "2");
+}
+
+/// Without a keeper's note, the relay does not know the TTL of a new counter, and copies it instead of forwarding the increment.
+#[test]
+fn counters_that_have_crossed_as_copies_are_sent_back_after_a_restart_from_a_snapshot() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    regions.call(BJ, &["SAVE"]);
+    regions.call(BJ, &["SET", "first", "lost"]);
+    regions.wait_equal();
+    regions.keepers[BJ].kill();
+    regions.call(BJ, &["INCR", "unnoted"]);
+    regions.keepers[BJ].restart();
+    regions.wait_running();
+    regions.wait_equal();
+    regions.instances[BJ][0].kill();
+    regions.instances[BJ][0].restart();
+    regions.wait_running();
+    wait_until("it is back", FAILOVER, || regions.get(BJ, "unnoted") == "1");
+    assert_eq!(regions.wait_equal(), 2);
+}
+
+/// The file is older than the last batch, so the other region has writes that it lacks.
+#[test]
+fn a_primary_that_restarts_from_an_outdated_append_only_file_gets_its_writes_back() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::start_with(&lab, Path::new("redis-server"), 1, "appendonly yes");
+    regions.join();
+    regions.wait_running();
+    regions.wait_equal();
+    let file = regions
+        .primary(BJ)
+        .folder()
+        .join("appendonlydir/appendonly.aof.1.incr.aof");
+    let outdated = std::fs::read(&file).unwrap();
+    regions.call(NJ, &["INCR", "sum"]);
+    regions.wait_equal();
+    regions.wait_running();
+    regions.call(BJ, &["INCR", "sum"]);
+    regions.wait_equal();
+    regions.instances[BJ][0].kill();
+    std::fs::write(&file, outdated).unwrap();
+    regions.instances[BJ][0].restart();
+    regions.call(BJ, &["INCR", "sum"]);
+    regions.wait_running();
+    regions.wait_equal();
+    assert_eq!(regions.get(NJ, "sum"), "3");
 }
 
 #[test]

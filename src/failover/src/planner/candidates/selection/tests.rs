@@ -559,6 +559,7 @@ fn a_former_primary_stays_eligible_while_its_clients_are_disconnected_again() {
         fork: None,
         from_run_id: None,
         to_run_id: None,
+        to_replid: None,
     });
     (seen.link, seen.reply_at) = (LinkState::Disconnected, NOW);
     assert_eq!(reason(&group, seen.clone(), SelectionPurpose::Coordinated), None);

@@ -109,6 +109,7 @@ fn replication_with_unknown_instances_is_evidence_only_without_the_groups_lineag
             fork: None,
             from_run_id: None,
             to_run_id: None,
+            to_replid: None,
         }));
         foreign_evidence(&group, &OtherGroup, ADDRESSES[1], &member("b"), master).is_some()
     };
