@@ -66,9 +66,14 @@ pub(super) fn follow_the_rules(lab: &Lab, server: &Path) {
     let mut third = attach(&second, &mut model);
     assert!(model.former.is_some(), "a server with a backlog keeps its ids");
     let saved_at = offset(&second);
-    for request in [&["SAVE"][..], &["CONFIG", "REWRITE"]] {
-        assert!(second.call(request).is_ok() && third.call(request).is_ok());
+    for server in [&second, &third] {
+        wait_until("the full sync's child has ended", SOON, || {
+            server.info("rdb_bgsave_in_progress") == "0"
+        });
+        let saved = server.call(&["SAVE"]);
+        assert!(saved.is_ok(), "{saved}");
     }
+    assert!(second.call(&["CONFIG", "REWRITE"]).is_ok());
     third.kill();
     restart(&mut second);
     let restarted = StreamIds::of_restarted_primary(&model.id, saved_at, &new_id(&second, &model));
