@@ -99,7 +99,7 @@ fn a_switchover_takes_a_host_prints_json_and_shows_in_the_status_of_a_small_flee
         &node,
         &["status"],
         0,
-        &[&to, &format!(" ago, from {from} (on request)")],
+        &[&to, &format!(" ago, from {from} (not automatic)")],
     );
 }
 

@@ -13,7 +13,7 @@ pub struct LastSwitch {
     pub at_ms: Timestamp,
     /// The former primary, as `ip:port`.
     pub from: String,
-    /// Whether the nodes failed over, rather than an operator or maintenance.
+    /// Whether the nodes failed over, rather than an operator, maintenance, another tool or a change of address.
     pub automatic: bool,
 }
 

@@ -50,7 +50,7 @@ pub(super) fn group_table(rows: &[GroupLine<'_>], detail: PlanDetail, left_out: 
 
 fn last_switch(last: &LastSwitch, now: Timestamp) -> String {
     let ago = format_duration(now.0.saturating_sub(last.at_ms.0));
-    let kind = if last.automatic { "" } else { " (on request)" };
+    let kind = if last.automatic { "" } else { " (not automatic)" };
     format!("{ago} ago, from {}{kind}", last.from)
 }
 

@@ -10,9 +10,9 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use cfgserver_test_support::{Lab, holds_for, wait_until};
+use cfgserver_test_support::{Group, Lab, Redis, holds_for, wait_until};
 use rows::{INCIDENTS, Incident, ORDINARY};
-use scene::{GROUP, Scene};
+use scene::{GROUP, PASSWORD, Scene};
 use serde_json::Value as Json;
 
 use super::browser::Browser;
@@ -85,6 +85,34 @@ fn stays_calm(event: fn(&mut Scene<'_>)) {
         kinds(&status).iter().all(|kind| *kind == "one-copy")
     });
     wait_for_text(&scene, &["status"], 0, &[]);
+}
+
+#[test]
+fn an_only_replica_that_has_never_logged_in_is_named_by_its_likely_cause() {
+    let Some(lab) = Lab::open() else { return };
+    let mut group = Group::start(&lab, GROUP, 0);
+    group.members[0].set_password(PASSWORD);
+    let replicaof = format!("replicaof 127.0.0.1 {}", group.members[0].port);
+    group.members.push(Redis::start(&lab, &[&replicaof]));
+    let mut scene = Scene::of(&lab, group, &["--set", &format!("auth-pass={PASSWORD}")]);
+    wait_for_text(&scene, &["status"], 2, &["cannot fail over", "check its masterauth"]);
+    scene.replica().set_password(PASSWORD);
+    wait_for_text(&scene, &["status"], 0, &[]);
+}
+
+/// `status` should not be OK while writes hang. But the INFO of Redis does not show a pause, its blocked clients look like those in
+/// `BLPOP`, and the nodes send no writes.
+#[test]
+fn expected_failure_a_write_pause_by_another_client_goes_unnoticed() {
+    let Some(lab) = Lab::open() else { return };
+    let mut scene = Scene::start(&lab, 1, &[]);
+    wait_for_text(&scene, &["status"], 0, &[GROUP]);
+    assert!(scene.primary().call(&["CLIENT", "PAUSE", "600000", "WRITE"]).is_ok());
+    scene.start_writing(0, 1);
+    holds_for("this still fails", CALM, || {
+        thread::sleep(POLL_INTERVAL);
+        scene.run(&["status"]).0 == 0
+    });
 }
 
 #[test]

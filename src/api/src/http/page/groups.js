@@ -32,7 +32,7 @@ export function health(row) {
  * @param {number} now
  */
 export function lastSwitch({ 'last-switch': last }, now) {
-  return last && h('span', null, time(last['at-ms'], now), `, from ${last.from}`, !last.automatic && ' (on request)');
+  return last && h('span', null, time(last['at-ms'], now), `, from ${last.from}`, !last.automatic && ' (not automatic)');
 }
 
 /**
