@@ -62,3 +62,44 @@ impl SideLosses {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::RunId;
+    use cfgserver_state::keepers::ReplicationIds;
+
+    use super::*;
+    use crate::SideHistory;
+
+    #[test]
+    fn a_fork_is_not_reported_again_when_the_other_side_returns_with_an_older_mark() {
+        let ids = ReplicationIds {
+            id: "promoted".to_owned(),
+            former: Some(("former".to_owned(), 501)),
+        };
+        let mark = RelayMark {
+            id: "former".to_owned(),
+            applied: 400,
+            ..RelayMark::default()
+        };
+        let stranded = |confirmed: u64| {
+            let side = ObservedSide {
+                mark: Some(RelayMark {
+                    confirmed,
+                    ..RelayMark::default()
+                }),
+                history: SideHistory::new(&ids, &RunId::new("process"), &[]),
+                ..ObservedSide::default()
+            };
+            let losses = SideLosses::of(&side, &ObservedSide::default(), &mark, false);
+            Vec::from_iter(losses.stranded.into_iter().map(|range| (range.id, range.after)))
+        };
+        assert_eq!(stranded(400), [("former".to_owned(), 500)]);
+        assert_eq!(
+            stranded(450),
+            [("former".to_owned(), 500)],
+            "no relay has passed the fork"
+        );
+        assert_eq!(stranded(900), []);
+    }
+}
