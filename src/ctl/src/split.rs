@@ -12,6 +12,8 @@ use cfgserver_client::terminal::say_sanitized;
 use cfgserver_model::Address;
 use cfgserver_model::OrderBy;
 use cfgserver_model::pools::Topology;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::proxies::{Fork, NETEASE_CANNOT_SPLIT};
 use clap::Args;
 use servers::{SplitServerEntry, more_servers};
 
@@ -52,10 +54,22 @@ pub fn run(options: &SplitOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
     match servers.and_then(|servers| lines(options, &servers)) {
         Ok(text) => {
             say_sanitized(&text);
+            if is_behind_netease(nodes, &options.pool) {
+                nodes.print_error(&format!("Warning: {NETEASE_CANNOT_SPLIT}"));
+            }
             Ok(EXIT_OK)
         }
         Err(why) => Ok(nodes.report_refusal(&why)),
     }
+}
+
+/// Whether the nodes know such a proxy of the pool. `plan` has the last word, so an error counts as no.
+fn is_behind_netease(nodes: &ClusterClient, pool: &str) -> bool {
+    let Ok(Ok(Reply::Array(proxies))) = block_on(nodes.query(&["CFG", "PROXIES", pool])) else {
+        return false;
+    };
+    let mut kinds = proxies.iter().filter_map(|proxy| proxy.value("kind")?.as_text());
+    kinds.any(|kind| Fork::of(kind) == Some(Fork::Netease))
 }
 
 /// Renders the server entries as a fleet-file snippet.

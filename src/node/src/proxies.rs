@@ -1,6 +1,7 @@
 //! Reports the proxies known to this node to the leader, which aggregates those of all nodes, and
 //! persists them across restarts.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -49,6 +50,13 @@ impl ConnectedProxy {
 impl Drop for ConnectedProxy {
     fn drop(&mut self) {
         lock(&self.proxies).disconnect(self.connection);
+    }
+}
+
+/// Records the IP address at which a peer has reached this node.
+pub(super) fn note_own_address(board: &Board, ip: IpAddr) {
+    if let Some(node) = board.state().nodes().get(&board.status().id) {
+        lock(&board.known_proxies).note_own_address(node.host(), ip);
     }
 }
 

@@ -22,7 +22,7 @@ mod routing;
 mod tests;
 
 use cfgserver_model::{DAY_MS, DurationMs};
-pub use forks::{Fork, NodeAbsence, ServerShape, Subscriber, Subscribers};
+pub use forks::{Fork, NETEASE_CANNOT_SPLIT, NodeAbsence, ServerShape, Subscriber, Subscribers};
 pub use known::KnownProxies;
 pub use registry::{AllowlistSupport, ProxyRegistry, ProxyRow, RunningPool, UnroutedRow};
 pub use report::{

@@ -132,7 +132,7 @@ fn apply_first(state: &State, request: &str) -> Command {
         joining_instances: &JoiningInstances::new(),
         data: &|_| JoinRequirements::default(),
         samples: &BTreeMap::new(),
-        agentless_proxies: &|_| Vec::new(),
+        agentless_proxies: &|_| BTreeMap::new(),
         forks: &|_| BTreeMap::new(),
         ejecting_proxies: &|_| Vec::new(),
         proxies_with_newer_ring: &|_, _| Vec::new(),

@@ -206,7 +206,15 @@ impl TrackedPools {
         };
         let is_same_file = is_same_file && (followed.is_some() || stays());
         if !is_same_file {
-            if !permitted && !followed.is_some_and(|known| newest.has_moved_since(known)) {
+            let is_urgent = followed.is_some_and(|known| newest.has_moved_since(known));
+            if self.kind == ProxyKind::Bdrp && followed.is_some() && !is_urgent {
+                // BDRP's file also has the replicas of new servers. Looking them up afterwards would cost another restart.
+                self.compared.extend(newest.groups());
+                if !newest.groups().iter().all(|group| table.routes.contains_key(group)) {
+                    return Err(TopologyBlocker::AwaitingLookups);
+                }
+            }
+            if !permitted && !is_urgent {
                 return Err(TopologyBlocker::AwaitingPermit);
             }
             self.saved.restart_pending = true;

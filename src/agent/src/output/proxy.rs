@@ -445,6 +445,9 @@ impl ManagedProxy {
                 let same_template = |running: &RunningConfig| running.digest.as_ref() == Some(&digest);
                 let may_restart = self.permitted || !self.pools.has_read_lists();
                 let is_outdated = self.read_lists.needs_restart(&plan, may_restart, self.clock.now());
+                if is_outdated {
+                    info!(target: "cfgserver::agent", servers = ?plan.differences, "BDRP's file needs other addresses");
+                }
                 !is_outdated && self.running.as_ref().is_none_or(same_template)
             }
         };

@@ -288,6 +288,9 @@ fn rows(rows: &[ProxyRow]) -> Reply {
             ("silent-ms", Reply::bulk(row.silent_ms.to_string())),
             ("pools", Reply::Array(row.pools.iter().map(pool).collect())),
         ];
+        if row.unsubscribed {
+            fields.push(("unsubscribed", Reply::bulk("1")));
+        }
         let lists: [(_, Vec<Reply>); 2] = [
             ("reads", row.reads.iter().map(Reply::bulk).collect()),
             ("unrouted", row.unrouted.iter().map(unrouted).collect()),

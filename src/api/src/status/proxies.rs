@@ -25,6 +25,9 @@ pub struct ProxyRow {
     /// One of `connected` (has no agent), `runs`, `waits` (for its turn to restart), `hangs` (its
     /// clients get no replies), `fails` or `refused` (its agent may not report).
     pub state: String,
+    /// Whether this is a running BDRP with an agent, and no node has a subscription from its host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unsubscribed: bool,
     /// The node that the proxy or its agent is connected to.
     pub node: NodeId,
     /// Milliseconds since the agent's last report.
@@ -67,6 +70,7 @@ impl From<proxies::ProxyRow> for ProxyRow {
             state: row.state_label().to_owned(),
             address: row.address,
             kind: row.kind,
+            unsubscribed: row.unsubscribed,
             node: row.node,
             silent_ms: row.silent_ms,
             pools: row.pools.into_iter().map(pool).collect(),
@@ -207,12 +211,17 @@ impl FleetStatus {
         }));
         let unrouted = unrouted_finding(&known, "proxy-unrouted", |one| one.fails);
         let untracked = unrouted_finding(&known, "proxy-untracked", |one| !one.fails && !one.group.is_empty());
-        self.notes.extend(untracked.map(|found| Finding {
-            what: "note".to_owned(),
-            text: format!("{}: {}", found.what, found.text),
-            brief: String::new(),
-            ..found
-        }));
+        let deaf = Vec::from_iter(known.iter().copied().filter(|proxy| proxy.unsubscribed));
+        let text =
+            "subscribed to no node, so each failover costs a restart. Check that BDRP's -A and -S name a running node";
+        let deaf = finding("proxy-unsubscribed", &deaf, text.to_owned(), "not subscribed");
+        self.notes
+            .extend(untracked.into_iter().chain(deaf).map(|found| Finding {
+                what: "note".to_owned(),
+                text: format!("{}: {}", found.what, found.text),
+                brief: String::new(),
+                ..found
+            }));
         self.add_problems(
             failing
                 .into_iter()
@@ -331,6 +340,17 @@ mod tests {
         assert_eq!(late.problems[0].text, "outdated for 2 min");
         let failed = status(vec![proxy("a", "fails", 0), proxy("b", "fails", 0)]);
         assert_eq!(failed.problems[0].brief, "2 proxies are failing");
+    }
+
+    #[test]
+    fn a_bdrp_whose_agent_must_follow_for_it_gets_a_note() {
+        let deaf = ProxyRow {
+            unsubscribed: true,
+            ..proxy("b", "runs", 0)
+        };
+        let status = status(vec![proxy("a", "runs", 0), deaf]);
+        assert_eq!((status.health, status.notes.len()), (Health::Ok, 1));
+        assert!(status.notes[0].text.starts_with("proxy b: subscribed to no node"));
     }
 
     #[test]

@@ -185,6 +185,7 @@ fn proxy(row: &Reply) -> Option<ProxyRow> {
         address: word("address")?,
         kind: word("kind")?,
         state: word("state")?,
+        unsubscribed: word("unsubscribed").is_some(),
         node: number(row, "node")?,
         silent_ms: number(row, "silent-ms")?,
         pools: pools.iter().map(pool).collect::<Option<_>>()?,

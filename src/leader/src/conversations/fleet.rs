@@ -159,7 +159,12 @@ fn make_plan(
         joining_instances: &replies.members.newcomers,
         data: &|group| replies.members.data_of(context, group),
         samples: &replies.samples,
-        agentless_proxies: &|pool| proxies(&|registry| registry.without_agent(pool, context.now())),
+        agentless_proxies: &|pool| {
+            context
+                .registry()
+                .for_term(term, context.now())
+                .without_agent(pool, context.now())
+        },
         forks: &|pool| context.registry().for_term(term, context.now()).forks(pool),
         ejecting_proxies: &|pool| proxies(&|registry| registry.ejecting(pool)),
         proxies_with_newer_ring: &|pool, file| proxies(&|registry| registry.ahead_of_backup(state, pool, file)),

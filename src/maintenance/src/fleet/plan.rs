@@ -44,8 +44,8 @@ pub struct FleetPlanInput<'a> {
     /// Key samples of the groups that are to be split.
     pub samples: &'a BTreeMap<GroupName, Result<GroupSample, String>>,
     /// The proxies without an agent that may use a pool.
-    pub agentless_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
-    /// The address of one proxy of each fork that serves a pool.
+    pub agentless_proxies: &'a dyn Fn(&PoolName) -> BTreeMap<String, Fork>,
+    /// The forks whose agents track a pool, by address.
     pub forks: &'a dyn Fn(&PoolName) -> BTreeMap<String, Fork>,
     /// The proxies of a pool that remap keys on their own, by ejecting failed servers.
     pub ejecting_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,

@@ -9,7 +9,7 @@ use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::{closest, shell};
 use cfgserver_model::{CollectMap, GroupName, ValueChange};
 use cfgserver_state::PoolChange;
-use cfgserver_state::proxies::{Fork, ServerShape};
+use cfgserver_state::proxies::{Fork, NETEASE_CANNOT_SPLIT, ServerShape};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::{RefusalCode, splits};
@@ -140,9 +140,7 @@ fn against_forks(draft: &FleetPlanDraft<'_>, pool: &PoolName, config: &PoolConfi
         };
         let is_split = draft.splits.values().any(|split| split.pool == *pool);
         let advice = match fork {
-            Fork::Netease if is_split => {
-                "A split needs new names for the old groups, so this pool cannot be split. Move its groups to larger instances instead."
-            }
+            Fork::Netease if is_split => NETEASE_CANNOT_SPLIT,
             Fork::Netease => "Name each server after its group, without a weight.",
             Fork::Bdrp => "Behind BDRP, only a pool with slot or modula, or names that share a group, can be split.",
         };

@@ -16,6 +16,7 @@ use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
 use cfgserver_protocol::{FleetGroup, FleetRequest};
+use cfgserver_state::proxies::{Fork, NETEASE_CANNOT_SPLIT};
 use cfgserver_state::{State, kept_settings};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};
@@ -326,9 +327,14 @@ fn plan_group(
     }
 }
 
-/// Warns if a new half is confined to one host, or takes settings from its source group that the file does not give it: later plans would
+/// Warns of a third restart of BDRP, and if a new half is confined to one host, or takes settings from its source group that the file does not give it: later plans would
 /// report them as drift, and `--overwrite` would revert them. `after` is the state with the whole change applied.
 pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
+    let has_bdrp = |pool: &PoolName| (draft.input.forks)(pool).values().any(|fork| *fork == Fork::Bdrp);
+    if draft.change.splits.keys().any(has_bdrp) {
+        let warning = "BDRP restarts once more, a minute after the cutover, to read from the former primaries.";
+        draft.plan.mind.push(warning.to_owned());
+    }
     for (half, split) in draft.change.splits.values().flatten() {
         if let [first, others @ ..] = split.instances.as_slice()
             && !others.is_empty()
@@ -439,7 +445,12 @@ fn against(
         };
         some.into_iter().next().map(|first| (first, more))
     };
-    if let Some((first, more)) = first_of((draft.input.agentless_proxies)(&split.pool)) {
+    let agentless = (draft.input.agentless_proxies)(&split.pool);
+    if let Some((proxy, _)) = agentless.iter().find(|(_, fork)| **fork == Fork::Netease) {
+        faults.push(format!(
+            "proxy {proxy} has no agent, and one would not help. {NETEASE_CANNOT_SPLIT}"
+        ));
+    } else if let Some((first, more)) = first_of(agentless.into_keys().collect()) {
         faults.push(format!(
             "proxy {first}{more} has no agent that tracks its pools, and would follow the split with its old ring, which loses keys: \
              install an agent that connects from the same address as the proxy, or stop the proxy. If it is still listed here 15 s \

@@ -41,7 +41,7 @@ use super::topics::Topics;
 use super::{ServerState, users};
 use crate::board::StartupProgress;
 use crate::events::{EventFilter, Subscription};
-use crate::proxies::ConnectedProxy;
+use crate::proxies::{ConnectedProxy, note_own_address};
 use crate::server::classify::subscribes_beyond_switches;
 use crate::server::close_signal::CloseReason;
 use crate::server::input::SocketReadResult;
@@ -497,6 +497,9 @@ impl Connection {
             }
         }
         self.session.mark_as_peer();
+        if let Ok(local) = stream.local_addr() {
+            note_own_address(&self.shared.board, local.ip());
+        }
         self.update_listing();
         let Self {
             shared,

@@ -20,6 +20,9 @@ named_enum! {
     pub fn word;
 }
 
+/// Why no pool behind NetEase's proxy can be split, and what to do instead.
+pub const NETEASE_CANNOT_SPLIT: &str = "A split needs new names for the old groups, so a pool behind NetEase's proxy cannot be split. Move its groups to larger instances instead.";
+
 /// What a proxy's file must express about one server of a pool.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerShape<'a> {

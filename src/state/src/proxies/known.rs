@@ -1,6 +1,7 @@
 //! The proxies that one node knows.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 
 use cfgserver_model::{DurationMs, Instant, NodeId, Term};
 
@@ -41,6 +42,8 @@ pub struct KnownProxies {
     /// Whether there are changes that have not been saved to disk.
     is_unsaved: bool,
     saved_at: Instant,
+    /// The host under which this node is registered, and the IP address from which that host connects to other nodes.
+    own_host: Option<(String, IpAddr)>,
 }
 
 impl KnownProxies {
@@ -87,6 +90,21 @@ impl KnownProxies {
         }
     }
 
+    /// Records the IP address at which a peer has reached this node, if the node is registered by a host name. A proxy on this host and
+    /// its agent may use different nodes, and are matched by that address.
+    pub fn note_own_address(&mut self, host: &str, reached_at: IpAddr) {
+        if host.parse::<IpAddr>().is_ok() {
+            return;
+        }
+        let mut ip = reached_at.to_canonical();
+        if ip.is_loopback() {
+            ip = Ipv4Addr::LOCALHOST.into();
+        }
+        let own_host = Some((host.to_owned(), ip));
+        self.has_news |= self.own_host != own_host && !(self.reported.is_empty() && self.connected.is_empty());
+        self.own_host = own_host;
+    }
+
     pub fn disconnect(&mut self, connection: u64) {
         self.has_news |= self.connected.remove(&connection).is_some();
     }
@@ -104,7 +122,14 @@ impl KnownProxies {
                 age_ms: 0,
                 by: None,
             });
-        self.reported(now).chain(connected).collect()
+        let mut all = Vec::from_iter(self.reported(now).chain(connected));
+        if let Some((name, ip)) = &self.own_host {
+            let sources = all.iter_mut().filter_map(|proxy| proxy.report.source.as_mut());
+            for source in sources.filter(|source| *source == name) {
+                *source = ip.to_string();
+            }
+        }
+        all
     }
 
     /// The proxies whose agents have reported to this node.

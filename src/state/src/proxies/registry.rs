@@ -93,6 +93,9 @@ pub struct ProxyRow {
     /// Whether the proxy's agent may not report.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refused: bool,
+    /// Whether this is a running BDRP, and no node has a subscription from its host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unsubscribed: bool,
     pub node: NodeId,
     /// Time since the proxy's agent last reported.
     pub silent_ms: DurationMs,
@@ -424,7 +427,7 @@ impl ProxyRegistry {
         let is_behind = |known: &RegisteredProxy| known.report.pools.get(pool).is_some_and(|runs| *runs < version);
         let is_ignored = |known: &RegisteredProxy| known.fork().is_none() && ignored.contains(&known.report.address);
         let behind = self.addresses(|known| !known.is_sentinel_aware() && is_behind(known) && !is_ignored(known));
-        behind.chain(self.without_agent(pool, now)).collect()
+        behind.chain(self.without_agent(pool, now).into_keys()).collect()
     }
 
     /// Returns the proxies that are [ahead of the restored pool](ProxyReport::is_ahead_of_backup) and do not
@@ -488,11 +491,15 @@ impl ProxyRegistry {
     pub fn list(&self, pool: Option<&PoolName>, state: &State, now: Instant) -> Vec<ProxyRow> {
         let wanted = |known: &&RegisteredProxy| pool.is_none_or(|pool| known.report.pools.contains_key(pool));
         let matched = self.subscriptions_of_agents(now);
+        let subscribed = self.hosts_of_subscribed_bdrp(now);
         self.proxies
             .values()
             .filter(wanted)
             .filter(|known| !known.is_gone(now) && !matched.contains(known.report.address.as_str()))
-            .map(|known| known.row(state, now))
+            .map(|known| ProxyRow {
+                unsubscribed: known.lacks_subscription(&subscribed),
+                ..known.row(state, now)
+            })
             .collect()
     }
 }
@@ -544,6 +551,7 @@ impl RegisteredProxy {
             state: self.report.state,
             hangs: self.report.hangs,
             refused: self.report.refused,
+            unsubscribed: false,
             node: self.node,
             silent_ms,
             pools: self.report.pools.iter().map(pool).collect(),

@@ -116,9 +116,9 @@ impl ProxyReport {
     }
 
     /// Whether the agent must restart the proxy for a new primary, which closes all client
-    /// connections.
+    /// connections. BDRP follows by itself, but needs a restart later for its read lists.
     pub fn restarts(&self) -> bool {
-        self.state != ProxyState::Connected && !self.named && Fork::of(&self.kind).is_none()
+        self.state != ProxyState::Connected && !self.named && Fork::of(&self.kind) != Some(Fork::Netease)
     }
 
     /// Whether two reports are equal apart from request rates, which change constantly.

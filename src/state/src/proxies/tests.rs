@@ -542,6 +542,30 @@ fn a_subscription_belongs_to_an_agent_of_its_kind_on_its_host() {
 }
 
 #[test]
+fn a_bdrp_beside_a_node_with_a_host_name_belongs_to_its_agent_at_another_node() {
+    let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
+    registry.merge(
+        2,
+        vec![of_fork(Fork::Bdrp, 22_121, ProxyState::Runs, Some(1))],
+        &state,
+        now,
+    );
+    assert!(registry.list(None, &state, now)[0].unsubscribed);
+
+    let mut local = of_fork(Fork::Bdrp, 1, ProxyState::Connected, None).report;
+    local.address = "127.0.0.1:40000".to_owned();
+    local.source = Some("node-1.example".to_owned());
+    let mut node = KnownProxies::default();
+    node.connect(1, local);
+    node.take_unsent(now);
+    node.note_own_address("node-1.example", "10.1.9.1".parse().unwrap());
+    registry.merge(1, node.take_unsent(now).unwrap(), &state, now);
+    let rows = registry.list(None, &state, now);
+    assert_eq!((rows.len(), rows[0].unsubscribed), (1, false));
+    assert!(registry.without_agent(&pool(), now).is_empty());
+}
+
+#[test]
 fn each_fork_lacks_a_rule_that_the_other_has() {
     let rules = RingConfig {
         distribution: cfgserver_model::ring::Distribution::Slot,
@@ -573,7 +597,7 @@ fn a_fork_with_an_old_ring_cannot_be_ignored() {
 fn the_subscriber_of_a_dead_node_is_remembered_until_an_operator_forgets_it() {
     let (state, mut registry, mut next) = (State::default(), ProxyRegistry::default(), ProxyRegistry::default());
     let bdrp = || vec![of_fork(Fork::Bdrp, 1, ProxyState::Connected, None)];
-    let blocks = |registry: &ProxyRegistry, now| registry.without_agent(&pool(), now) == ["10.1.9.1"];
+    let blocks = |registry: &ProxyRegistry, now| registry.without_agent(&pool(), now).into_keys().eq(["10.1.9.1"]);
     registry.merge(1, bdrp(), &state, Instant(0));
     assert!(!registry.forget("10.1.9.1", Instant(0)), "it is connected");
     let later = Instant(60_000);

@@ -630,7 +630,7 @@ impl TranscriptNode {
             joining_instances: &BTreeMap::new(),
             data: &|_| JoinRequirements::default(),
             samples: &BTreeMap::new(),
-            agentless_proxies: &|_| Vec::new(),
+            agentless_proxies: &|_| BTreeMap::new(),
             forks: &|_| BTreeMap::new(),
             ejecting_proxies: &|_| Vec::new(),
             proxies_with_newer_ring: &|_, _| Vec::new(),

@@ -389,3 +389,23 @@ async fn the_groups_of_a_netease_proxy_are_those_of_the_pool() {
         template.replace("   - alpha-one\n", "   - alpha-one\n   - alpha-two\n")
     );
 }
+
+#[tokio::test]
+async fn bdrp_gets_a_new_server_together_with_its_replicas() {
+    let folder = AgentFolder::new();
+    let template = "alpha:\n  listen: 127.0.0.1:33101\n  servers:\n   - one\n     10.0.0.1:6379:1\n";
+    folder.write("proxy.yml", template);
+    let config = folder.config(
+        "[proxy]\nkind = \"bdrp\"\ntemplate = \"proxy.yml\"\noutput = \"out.yml\"\nrestart = [\"./restart\", \"{file}\"]",
+    );
+    let mut output = started(&config, &known(document(5, "fnv1a_64", &TWO[..1]))).await;
+    let mut table = known(document(6, "fnv1a_64", &TWO));
+    let mut route = table.routes.remove("alpha-two").unwrap();
+    output.permit_restart(true);
+    assert_eq!(output.apply(&table).await, ApplyOutcome::Unchanged);
+    assert!(output.needed().groups.contains("alpha-two"));
+    route.replicas.insert(at("10.0.1.2:6379"));
+    table.routes.insert("alpha-two".to_owned(), route);
+    moved(&output.apply(&table).await);
+    assert!(folder.read("out.yml").ends_with("     10.0.1.2:6379:1\n"));
+}

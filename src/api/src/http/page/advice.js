@@ -100,6 +100,7 @@ const ADVICE = {
     ['status', NAME],
     ['status', 'proxies'],
   ],
+  'proxy-unsubscribed': [details('Start BDRP with the -A and -S of a running node'), ['status', 'proxies']],
   'proxy-behind': CHECK_AGENT,
   'proxy-ahead': [details('Apply the current fleet file'), ['status', 'proxies']],
   'proxy-refused': [['Give its agent a user:', 'Give their agents a user:'], ['user', 'add', 'NAME', '--role', 'agent']],

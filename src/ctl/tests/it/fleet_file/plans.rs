@@ -40,7 +40,7 @@ pub(super) struct Cluster {
     pub(super) sentinels: BTreeMap<Address, ObservedSentinels>,
     /// What groups that are to be split show.
     pub(super) samples: BTreeMap<GroupName, Result<GroupSample, String>>,
-    pub(super) old_proxies: Vec<String>,
+    pub(super) old_proxies: BTreeMap<String, cfgserver_state::proxies::Fork>,
     pub(super) ejecting_proxies: Vec<String>,
     pub(super) forks: BTreeMap<String, cfgserver_state::proxies::Fork>,
     pub(super) outrunning_proxies: Vec<String>,
@@ -71,7 +71,7 @@ impl Cluster {
             filled: BTreeSet::new(),
             sentinels: BTreeMap::new(),
             samples: BTreeMap::new(),
-            old_proxies: Vec::new(),
+            old_proxies: BTreeMap::new(),
             ejecting_proxies: Vec::new(),
             forks: BTreeMap::new(),
             outrunning_proxies: Vec::new(),

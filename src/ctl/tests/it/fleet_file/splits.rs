@@ -154,7 +154,7 @@ fn names_that_would_mix_the_keys_of_servers_are_refused() {
 fn everything_that_speaks_against_a_split_is_said_at_once() {
     let mut cluster = cluster();
     cluster.release = ServerRelease::redis("6.0.16");
-    cluster.old_proxies = vec!["10.9.0.1".to_owned()];
+    cluster.old_proxies.insert("10.9.0.1".to_owned(), Fork::Bdrp);
     cluster.ejecting_proxies = vec!["10.9.0.2:22121".to_owned(), "10.9.0.3:22121".to_owned()];
     let (own, foreign): (Vec<u32>, Vec<u32>) = (0..100).partition(|key| {
         let pool = cluster.state.pool("p").unwrap();
@@ -193,10 +193,18 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
         ..wanted
     };
     assert!(cluster.refusal(&accepted).1.contains("proxy 10.9.0.1 has no agent"));
+    cluster.old_proxies.insert("10.9.0.1".to_owned(), Fork::Netease);
+    let (_, text) = cluster.refusal(&accepted);
+    assert!(
+        text.contains("larger instances") && !text.contains("install an agent"),
+        "{text}"
+    );
     cluster.old_proxies.clear();
     assert_eq!(cluster.plan(&accepted).0.refused, []);
     cluster.forks.insert("10.9.0.4:22121".to_owned(), Fork::Bdrp);
-    assert_eq!(cluster.plan(&accepted).0.refused, []);
+    let (plan, _) = cluster.plan(&accepted);
+    assert_eq!(plan.refused, []);
+    assert!(plan.mind.iter().any(|line| line.starts_with("BDRP restarts once more")));
     cluster.forks.insert("10.9.0.5:22121".to_owned(), Fork::Netease);
     let (_, text) = cluster.refusal(&accepted);
     assert!(text.contains("proxy 10.9.0.5:22121 could not load pool p"), "{text}");

@@ -37,6 +37,17 @@ impl RegisteredProxy {
         self.report.address.clone()
     }
 
+    /// Returns the hosts on which an agent's proxy may subscribe.
+    fn agent_hosts(&self) -> BTreeSet<String> {
+        BTreeSet::from([self.host(), host_of(&self.report.address)])
+    }
+
+    /// Whether this is the agent of a running BDRP on none of the `subscribed` hosts.
+    pub(super) fn lacks_subscription(&self, subscribed: &BTreeSet<String>) -> bool {
+        let is_running = matches!(self.report.state, ProxyState::Runs | ProxyState::Waits);
+        self.fork() == Some(Fork::Bdrp) && is_running && self.agent_hosts().is_disjoint(subscribed)
+    }
+
     /// Whether the proxy follows the switches of a pool's groups by itself, and the cluster cannot know with which ring. BDRP
     /// names no groups when it subscribes.
     fn hides_its_ring(&self, pool: &PoolName) -> bool {
@@ -63,7 +74,7 @@ impl ProxyRegistry {
                     .push(known);
                 continue;
             }
-            for host in BTreeSet::from([known.host(), host_of(&known.report.address)]) {
+            for host in known.agent_hosts() {
                 agents.entry((fork, host)).or_default().push(&known.report);
             }
         }
@@ -88,16 +99,25 @@ impl ProxyRegistry {
 
     /// Returns the Sentinel-aware proxies that use a pool, or may, and whose ring no agent reports, as [`Self::forget`] takes them.
     /// They would follow a split with their old ring, and write half of the keys to the wrong group.
-    pub fn without_agent(&self, pool: &PoolName, now: Instant) -> Vec<String> {
+    pub fn without_agent(&self, pool: &PoolName, now: Instant) -> BTreeMap<String, Fork> {
         let matched = self.subscriptions_of_agents(now);
         let unknown = self.proxies.values();
         let unknown =
             unknown.filter(|known| known.hides_its_ring(pool) && !matched.contains(known.report.address.as_str()));
-        let mut names = BTreeSet::from_iter(unknown.map(RegisteredProxy::name));
+        let mut names = unknown
+            .filter_map(|known| Some((known.name(), known.fork()?)))
+            .collect_map();
         let missing = self.missing.values().flatten();
         let missing = missing.filter(|one| one.kind == Fork::Bdrp && !one.has_agent);
-        names.extend(missing.map(|one| one.host.clone()));
-        Vec::from_iter(names)
+        names.extend(missing.map(|one| (one.host.clone(), one.kind)));
+        names
+    }
+
+    pub(super) fn hosts_of_subscribed_bdrp(&self, now: Instant) -> BTreeSet<String> {
+        let is_subscribed = |known: &&RegisteredProxy| {
+            known.fork() == Some(Fork::Bdrp) && known.is_sentinel_aware() && !known.is_gone(now)
+        };
+        BTreeSet::from_iter(self.proxies.values().filter(is_subscribed).map(RegisteredProxy::host))
     }
 
     /// Returns the forks whose agents track a pool, by address.
@@ -149,10 +169,7 @@ impl ProxyRegistry {
         if self.missing.values().all(BTreeSet::is_empty) {
             return;
         }
-        let is_subscribed = |known: &&RegisteredProxy| {
-            known.fork() == Some(Fork::Bdrp) && known.is_sentinel_aware() && !known.is_gone(now)
-        };
-        let hosts = BTreeSet::from_iter(self.proxies.values().filter(is_subscribed).map(RegisteredProxy::host));
+        let hosts = self.hosts_of_subscribed_bdrp(now);
         for (former, subscribers) in &mut self.missing {
             subscribers.retain(|one| match one.kind {
                 Fork::Bdrp => !hosts.contains(&one.host),
