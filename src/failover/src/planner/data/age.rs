@@ -10,6 +10,7 @@ use crate::planner::data::ObservedReplica;
 use crate::planner::data::freshness::{SHORT_GAP_MS, has_replicated, is_restarted};
 use crate::planner::data::missing_keys::{PING_BYTES, is_only_pings};
 use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::same_replid;
 
 /// The spread of a time that Redis reports in whole seconds.
 pub(crate) const ROUNDING_MS: DurationMs = 2 * InstanceInfo::LINK_ROUNDING_MS;
@@ -293,9 +294,14 @@ fn lag_until_ms(
         return 0;
     };
     let read_at = builder.info(address).map_or(builder.now, |(_, at)| at);
-    // Offsets continue across switches, so a snapshot of an earlier timeline can be dated by the current one.
+    // Offsets continue across switches, so a snapshot of an earlier timeline can be dated by the current one. Data of the current
+    // one has passed its fork.
+    let own = info.lineage.as_ref();
+    let present = group
+        .primary_lineage()
+        .filter(|present| !same_replid(own, Some(present)));
     let is_earlier = |at: &ReplicationPosition| group.histories.contains(&at.replid);
-    let earlier = positions(info).find(is_earlier).zip(group.primary_lineage());
+    let earlier = positions(info).find(is_earlier).zip(present);
     let continued = earlier.map(|(at, present)| ReplicationPosition {
         replid: present.replid.clone(),
         ..at

@@ -188,6 +188,39 @@ fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
     }
 }
 
+#[test]
+fn a_replica_that_has_everything_is_not_dated_by_the_fork_that_it_has_passed() {
+    let mut case = Case::new(None);
+    (case.replica.primary_link_up, case.replica.primary_link_down_ms) = (true, Some(0));
+    case.replica.lineage.as_mut().unwrap().replid2 = Some("former".into());
+    case.replica.second_offset = 51;
+    let lag_ms = |case: &Case| {
+        case.look(|builder, member| {
+            let (mut group, mut sightings) = (builder.group.clone(), builder.input.sightings.clone());
+            group.histories.push("former".into());
+            let mut written = StreamHistory::default();
+            written.record(&healthy_info("a", Role::Primary), NOW.minus(400_000));
+            sightings.get_mut(&ADDRESSES[0]).unwrap().offset_history = written.into();
+            let input = PlannerInput {
+                group: &group,
+                sightings: &sightings,
+                ..*builder.input
+            };
+            age::lag_ms(
+                &PlanBuilder::new(&input, builder.state, NOW),
+                replica(member, &case.replica),
+            )
+        })
+    };
+    assert_eq!(lag_ms(&case), 0);
+    case.replica.lineage.as_mut().unwrap().replid = "drawn-at-its-restart".into();
+    assert_eq!(
+        lag_ms(&case),
+        400_000,
+        "a snapshot of the former stream ends at its fork"
+    );
+}
+
 /// A node that stood still for minutes finds the primary dead, and the replicas without a link for as long.
 #[test]
 fn a_late_judgement_makes_no_replica_old() {
