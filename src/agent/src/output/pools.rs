@@ -52,7 +52,7 @@ pub(super) struct TrackedPools {
     replaced: BTreeSet<String>,
     /// Groups whose members must be known before a pool can start tracking.
     compared: BTreeSet<String>,
-    /// Whether a pool is waiting for lookups before it can start tracking.
+    /// Whether a pool is waiting for lookups before it can start tracking, or before its servers are complete.
     pub(super) needs_more_lookups: bool,
     /// For each proxy pool, the topology version that the proxy runs and the ID of its hash ring.
     running: BTreeMap<String, (Revision, String)>,
@@ -129,6 +129,7 @@ impl TrackedPools {
                 known.take_clients(newest);
             }
             let known = self.saved.pools.get(pool);
+            self.needs_more_lookups |= known.is_some_and(|known| self.lacks_replicas(known, table));
             if newest.is_none() && known.is_none() {
                 continue;
             }
@@ -207,12 +208,9 @@ impl TrackedPools {
         let is_same_file = is_same_file && (followed.is_some() || stays());
         if !is_same_file {
             let is_urgent = followed.is_some_and(|known| newest.has_moved_since(known));
-            if self.kind == ProxyKind::Bdrp && followed.is_some() && !is_urgent {
-                // BDRP's file also has the replicas of new servers. Looking them up afterwards would cost another restart.
+            if followed.is_some() && !is_urgent && self.lacks_replicas(newest, table) {
                 self.compared.extend(newest.groups());
-                if !newest.groups().iter().all(|group| table.routes.contains_key(group)) {
-                    return Err(TopologyBlocker::AwaitingLookups);
-                }
+                return Err(TopologyBlocker::AwaitingLookups);
             }
             if !permitted && !is_urgent {
                 return Err(TopologyBlocker::AwaitingPermit);
@@ -231,6 +229,11 @@ impl TrackedPools {
             info!(target: "cfgserver::agent", pool, "{remark}");
         }
         Ok(())
+    }
+
+    /// Whether BDRP's file would lack the replicas of a group that has not been looked up yet. Adding them would cost another restart.
+    fn lacks_replicas(&self, topology: &TrackedTopology, table: &RoutingTable) -> bool {
+        self.kind == ProxyKind::Bdrp && !topology.groups().iter().all(|group| table.routes.contains_key(group))
     }
 
     /// Returns the ring that the proxy's process has for a pool.

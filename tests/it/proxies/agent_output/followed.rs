@@ -409,3 +409,19 @@ async fn bdrp_gets_a_new_server_together_with_its_replicas() {
     moved(&output.apply(&table).await);
     assert!(folder.read("out.yml").ends_with("     10.0.1.2:6379:1\n"));
 }
+
+#[tokio::test]
+async fn the_first_start_of_bdrp_waits_for_the_replicas_of_its_servers() {
+    let folder = AgentFolder::new();
+    folder.write("proxy.yml", "alpha:\n  listen: 127.0.0.1:33101\n");
+    let config = folder.config(
+        "[proxy]\nkind = \"bdrp\"\ntemplate = \"proxy.yml\"\noutput = \"out.yml\"\nrestart = [\"./restart\", \"{file}\"]",
+    );
+    let mut output = open(&config).await;
+    let mut table = known(document(5, "fnv1a_64", &TWO));
+    let routes = std::mem::take(&mut table.routes);
+    assert!(output.needs_more_lookups(&table).await);
+    assert!(output.needed().groups.contains("alpha-two"));
+    table.routes = routes;
+    assert!(!output.needs_more_lookups(&table).await);
+}
