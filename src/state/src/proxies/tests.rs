@@ -541,6 +541,19 @@ fn a_subscription_belongs_to_an_agent_of_its_kind_on_its_host() {
     }
 }
 
+/// A BDRP that reaches its node through a TCP relay should belong to its agent. But BDRP says nothing of itself, so its subscription has
+/// only the relay's address, and looks like that of another BDRP without an agent.
+#[test]
+fn expected_failure_a_bdrp_behind_a_relay_blocks_splits_despite_its_agent() {
+    let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
+    let mut relayed = of_fork(Fork::Bdrp, 1, ProxyState::Connected, None);
+    relayed.report.address = "10.1.0.100:40000".to_owned();
+    let agent = of_fork(Fork::Bdrp, 22_121, ProxyState::Runs, Some(1));
+    registry.merge(1, vec![relayed, agent], &state, now);
+    let blocking = Vec::from_iter(registry.without_agent(&pool(), now).into_keys());
+    assert_eq!(blocking, ["10.1.0.100"], "this no longer fails");
+}
+
 #[test]
 fn a_bdrp_beside_a_node_with_a_host_name_belongs_to_its_agent_at_another_node() {
     let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());

@@ -202,3 +202,34 @@ fn a_late_agent_restarts_a_proxy_that_ejects_instead_of_closing_its_connection_t
         accepted() == of_beta
     });
 }
+
+/// Every acknowledged key should stay readable. But until its agent has started, twemproxy ejects a server that closes its connection,
+/// as a demoted primary does, and stores that server's keys on the other one. The agent does not move keys.
+#[test]
+fn expected_failure_an_ejection_before_the_agent_starts_loses_keys() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(fleet) = NamedFleet::start(&lab) else { return };
+    let listen = format!("127.0.0.1:{}", lab.port());
+    let file = format!(
+        "shop:\n  listen: {listen}\n  redis: true\n  auto_eject_hosts: true\n  server_failure_limit: 1\n  preconnect: true\n  \
+         server_retry_timeout: 600000\n  servers:\n   - {}:1 alpha\n   - {}:1 beta\n",
+        fleet.alpha[0].address, fleet.beta[0].address
+    );
+    let mut agent = fleet.agent(&lab, &file, "");
+    let mut command = Command::new("nutcracker");
+    command.arg("-c").arg(agent.file("n.yml"));
+    command.args(["-a", "127.0.0.1", "-s", &lab.port().to_string()]);
+    let alone = Process::start(&mut command, &agent.file("alone.log"));
+    let keys = |prefix: &str| Vec::from_iter((0..STREAK).map(|number| format!("{}:{prefix}", number * 7_919)));
+    let accepts_all = |keys: &[String]| keys.iter().all(|key| ask(&listen, &["SET", key, "1"]).is_some());
+    wait_until("the proxy serves", SOON, || accepts_all(&keys("before")));
+    let (code, said) = fleet.run(&["failover", "alpha", "--yes"]);
+    assert_eq!(code, 0, "{said}");
+    wait_until("the proxy ejects the server", SOON, || accepts_all(&keys("ejected")));
+    alone.kill();
+    agent.start();
+    wait_until("the agent's proxy serves", SOON, || accepts_all(&keys("after")));
+    let is_readable = |key: &String| ask(&listen, &["GET", key]).as_deref() == Some("$1");
+    assert!(keys("before").iter().all(is_readable));
+    assert!(!keys("ejected").iter().all(is_readable), "this no longer fails");
+}

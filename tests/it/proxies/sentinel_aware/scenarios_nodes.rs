@@ -185,6 +185,26 @@ fn a_node_without_a_leader_lets_its_subscribers_go_only_when_it_sees_a_promotion
     assert_eq!(heartbeat.items().len(), 3, "a subscriber of other groups stays");
 }
 
+/// The healthy shard should keep working. But the survivor takes the promotion for one by a leader that it cannot reach, and withholds
+/// the group's address. NetEase's proxy has no other node to ask, and closes its pool if one group is missing.
+#[test]
+fn expected_failure_a_promotion_by_hand_without_a_majority_closes_the_pool_of_netease() {
+    let Some(world) = Lab::open() else { return };
+    let mut stage = Stage::with_down_after(&world, &NAMES, 1_000);
+    let survivor = stage.cluster.followers()[0];
+    let proxy = stage.netease_at(&[stage.ports[survivor]], SHORT_HEARTBEAT_MS);
+    stage.wait_settled();
+    for at in (0..3).filter(|at| *at != survivor) {
+        stage.cluster.nodes[at].kill();
+    }
+    stage.groups[0].members[0].kill();
+    stage.groups[0].members[1].call(&["REPLICAOF", "NO", "ONE"]);
+    wait_until("the pool closes; if not, this no longer fails", FAILOVER, || {
+        stage.cluster.nodes[survivor].primary_of("pool-one") == 0 && !proxy.ready()
+    });
+    holds_for("it stays closed", Duration::from_secs(1), || !proxy.ready());
+}
+
 #[test]
 fn a_drain_and_a_removal_name_the_subscribers_of_a_node_even_if_it_has_died_as_the_leader() {
     let Some(world) = Lab::open() else { return };
