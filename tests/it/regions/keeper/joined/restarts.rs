@@ -171,6 +171,27 @@ fn writes_that_only_a_keeper_has_reach_both_regions_if_a_restarted_replica_is_pr
     assert_eq!(regions.get(NJ, "unstreamed"), "yes");
 }
 
+/// Replication should resume as soon as the region's only keeper is back. But the relay knows only the keepers that answer, so it first
+/// waits for another one, which may be restarting and have the missing writes.
+#[test]
+fn expected_failure_replication_waits_when_the_only_keeper_has_missed_the_last_writes() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    regions.keepers[NJ].kill();
+    regions.call(NJ, &["SET", "missed", "yes"]);
+    regions.call(NJ, &["SAVE"]);
+    regions.instances[NJ][0].kill();
+    regions.instances[NJ][0].restart();
+    regions.keepers[NJ].restart();
+    wait_until("the relay waits; if not, this no longer fails", FAILOVER, || {
+        regions.run(&["status"]).1.contains("no keeper in nj has all writes")
+    });
+    regions.wait_equal();
+    assert_eq!(regions.get(BJ, "missed"), "yes");
+}
+
 #[test]
 fn an_old_write_of_the_other_region_does_not_replace_one_from_after_a_restart() {
     let Some(lab) = Lab::open() else { return };
