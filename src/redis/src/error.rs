@@ -13,6 +13,8 @@ pub(super) fn connecting(error: &io::Error) -> LinkError {
     match error.kind() {
         _ if net::is_resource_exhaustion(error) => LinkError::OwnWant(error.to_string()),
         io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => LinkError::Refused,
+        // The TLS handshake got no reply, as from the proxy of a service mesh in front of a closed port.
+        io::ErrorKind::UnexpectedEof => LinkError::Closed,
         io::ErrorKind::TimedOut => LinkError::TimedOut,
         _ => LinkError::Other(error.to_string()),
     }

@@ -292,6 +292,11 @@ impl FailureDetector {
         self.refused = Some(Streak::extend(self.refused, now, gap_max_ms));
     }
 
+    /// Whether a connection was refused since the last reply to PING.
+    pub fn was_refused(&self) -> bool {
+        self.refused.is_some()
+    }
+
     /// Records that this node cannot open connections, for example because it is out of file
     /// descriptors. Until it can, the instance does not become Down; after down-after its verdict
     /// is Unknown.

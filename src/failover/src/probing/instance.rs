@@ -16,7 +16,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
 use cfgserver_model::{
     Address, AofState, DataDir, DurationMs, Event, Group, GroupConfig, GroupMode, InfoLayouts, InstanceInfo, Instant,
-    LinkState, Role, Sighting, Verdict,
+    LinkState, PROMPT_CLOSE_MS, Role, Sighting, Verdict,
 };
 use cfgserver_state::foreign_sentinels::SentinelHello;
 
@@ -264,10 +264,16 @@ impl InstanceProbe {
                 (false, now)
             }
         };
-        if failure.kind == ConnectionFailureKind::Refused || (failure.kind == ConnectionFailureKind::Closed && !heard) {
+        // The proxy of a service mesh accepts every connection, and closes it if the port behind it is closed. `CLIENT KILL` can hit a
+        // new connection too, so only the second such close shows that the process has ended.
+        let is_unanswered = failure.kind == ConnectionFailureKind::Closed && !heard;
+        let is_refused = failure.kind == ConnectionFailureKind::Refused;
+        let is_prompt = now.since(self.attempted_at) < PROMPT_CLOSE_MS;
+        self.sighting
+            .refused(is_refused || (is_unanswered && is_prompt && self.detector.was_refused()));
+        if is_refused || is_unanswered {
             self.detector.on_connection_refused(now);
         }
-        self.sighting.refused(failure.kind == ConnectionFailureKind::Refused);
         if failure.kind == ConnectionFailureKind::Closed {
             // Keep an error reply from before the close (too many clients, access denied): it explains more.
             self.sighting.error_if_none(&failure.text);

@@ -13,6 +13,10 @@ use crate::{
     Timestamp, WriteMinimum, WriteRefusal,
 };
 
+/// The proxy of a service mesh accepts every connection. It closes one within this time if the port behind it is closed, and only after
+/// its own connect timeout, a second or more, if the host is unreachable.
+pub const PROMPT_CLOSE_MS: DurationMs = 500;
+
 /// The verdict of one node about an instance (Sentinel's SDOWN).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Verdict {
@@ -283,7 +287,7 @@ pub struct Sighting {
     pub rebooting: bool,
     /// A Lua script blocked the instance, and `SCRIPT KILL` was sent.
     pub script_killed: bool,
-    /// The last attempt to connect was refused: the host is up, and the process is gone.
+    /// The last attempt to connect was refused, or the last two were closed promptly without a reply: the host is up, and the process is gone.
     pub refused: bool,
     /// The instance is Down only because it has refused connections for refused-after: down-after has not passed yet.
     pub is_down_early: bool,
@@ -358,7 +362,7 @@ impl Sighting {
 
     /// Whether the recorded process of a member has ended, and no other one serves at its address yet.
     pub fn is_vacant(&self, member: &Member) -> bool {
-        // A port forwarder without a server behind it accepts connections and closes them, which only the failure detector counts.
+        // A port forwarder without a server behind it may close connections late, which only the failure detector counts.
         let is_closed = self.refused || self.is_down_early;
         is_closed || self.successor_of(member).is_some_and(|info| info.loading)
     }

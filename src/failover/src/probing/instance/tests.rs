@@ -395,6 +395,32 @@ fn an_instance_is_unknown_when_this_node_cannot_open_connections() {
     assert_eq!(bench.probe.last_error(), text);
 }
 
+/// Lets the next connection be closed without a reply, `after_ms` after it was opened. Returns whether the port then counts as closed.
+fn close_unanswered(bench: &mut Bench, after_ms: DurationMs) -> bool {
+    while bench.probe.connection(A).is_none() {
+        bench.run(1, silent);
+    }
+    bench.run(after_ms, silent);
+    let failure = ConnectionFailure {
+        kind: ConnectionFailureKind::Closed,
+        text: "closed".to_owned(),
+    };
+    bench.handle(ProbeEvent::Ended(A, failure));
+    let published = bench.done.iter().rev().find_map(|action| match action {
+        ProbeAction::Publish(sighting, _) => Some(sighting.refused),
+        _ => None,
+    });
+    published.unwrap_or(false)
+}
+
+#[test]
+fn behind_a_service_mesh_only_repeated_prompt_closes_show_a_closed_port() {
+    let mut crashed = bench(1);
+    assert_eq!([5, 5].map(|ms| close_unanswered(&mut crashed, ms)), [false, true]);
+    let mut unreachable = bench(1);
+    assert_eq!([1_000; 3].map(|ms| close_unanswered(&mut unreachable, ms)), [false; 3]);
+}
+
 #[test]
 fn a_refused_password_is_tried_once_a_second() {
     let mut bench = bench(1);
