@@ -50,6 +50,8 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
     let advertise = advertise(node_id, listen, layer.advertise, &founding)?;
     let read = |file: &Option<PathBuf>, option| file.as_deref().map(|path| Secret::read(path, option)).transpose();
     let secret = read(&layer.cluster_secret_file, "cluster-secret-file")?;
+    read(&layer.default_password_file, "default-password-file")?;
+    read(&layer.run_password_file, "run-password-file")?;
     let previous_secret = read(&layer.previous_cluster_secret_file, "previous-cluster-secret-file")?;
     if secret.is_none() && previous_secret.is_some() {
         bail!("previous-cluster-secret-file needs cluster-secret-file, with the new secret");
@@ -76,6 +78,8 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
         previous_secret,
         initial_password: read(&layer.initial_password_file, "initial-password-file")?,
         initial_password_file: layer.initial_password_file,
+        default_password_file: layer.default_password_file,
+        run_password_file: layer.run_password_file,
         initial_admin_hash: layer.initial_admin_hash,
         initial_maintenance: layer.initial_maintenance == Some(YesNo::Yes),
         initial_protect_local: layer.initial_protect_local == Some(YesNo::Yes),

@@ -94,6 +94,12 @@ layer! {
         /// the cluster has a user or password [default: none]
         #[arg(long, value_name = "FILE")]
         pub initial_password_file: Option<PathBuf>,
+        /// File containing a password that is added to the default user, at the start and whenever the file changes [default: none]
+        #[arg(long, value_name = "FILE")]
+        pub default_password_file: Option<PathBuf>,
+        /// The same for the user cfgserver-run, which is created with the role run if it does not exist [default: none]
+        #[arg(long, value_name = "FILE")]
+        pub run_password_file: Option<PathBuf>,
         /// SHA-256 of the password of a first user, admin. Ignored once the cluster has a user or password [default: none]
         #[arg(long, value_name = "HEX", value_parser = password_hash)]
         pub initial_admin_hash: Option<PasswordHash>,

@@ -57,6 +57,8 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
             config.previous_cluster_secret_file.as_ref().map(path),
         ),
         ("initial-password-file", config.initial_password_file.as_ref().map(path)),
+        ("default-password-file", config.default_password_file.as_ref().map(path)),
+        ("run-password-file", config.run_password_file.as_ref().map(path)),
         (
             "initial-admin-hash",
             config.initial_admin_hash.as_ref().map(|hash| text(hash.as_str())),
@@ -153,7 +155,7 @@ mod tests {
         let listen = "listen = \"127.0.0.1:7\"\ntls-listen = \"127.0.0.1:6\"\n";
         let secured = to_toml(&read(&format!("{files}{listen}")));
         let founding = to_toml(&read(&format!(
-            "{secret}initial-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\"\ninitial-defaults = \"down-after-milliseconds=700\""
+            "{secret}initial-password-file = \"{path}\"\ndefault-password-file = \"{path}\"\nrun-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\"\ninitial-defaults = \"down-after-milliseconds=700\""
         )));
         let joining = to_toml(&read(&format!(
             "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-protect-local = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",

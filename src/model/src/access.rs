@@ -32,3 +32,8 @@ pub use rule::{
 pub use selector::{AclRequest, CommandSpec, KeyAccess, KeyPattern, Patterns, Selector};
 pub use user::{PayloadSanitization, User};
 pub use users::{SetUserError, Users};
+
+/// The rules of the role `run`: what `cfgserver run` sends to the nodes.
+pub const RUN_RULES: &str = "&+switch-master +ping +info +subscribe +sentinel|config +sentinel|failover +sentinel|master \
+                             +sentinel|replicas +sentinel|reset +sentinel|set +cfg|by +cfg|get +cfg|inherit +cfg|monitor \
+                             +cfg|start +cfg|status";

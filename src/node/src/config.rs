@@ -50,6 +50,10 @@ pub struct ServeConfig {
     pub initial_password_file: Option<PathBuf>,
     /// The password that the default user gets if the cluster has no users.
     pub initial_password: Option<Secret>,
+    /// A file whose password is added to the default user.
+    pub default_password_file: Option<PathBuf>,
+    /// A file whose password is added to the user of `cfgserver run`.
+    pub run_password_file: Option<PathBuf>,
     /// The password of the user `admin`, which is created if the cluster has no users.
     pub initial_admin_hash: Option<PasswordHash>,
     /// Whether a new cluster starts with maintenance enabled.

@@ -24,6 +24,7 @@ use tracing::{info, warn};
 use super::config::{BootstrapMode, RunScripts, ServeConfig};
 use super::first_setup::FirstSetup;
 use super::local_key::StoredLocalKey;
+use super::password_files::PasswordFiles;
 use super::ports::{Port, Ports, unless_taken};
 use super::status::StatusUpdater;
 use super::wiring::{HubPublisher, RaftVoteTransport};
@@ -145,6 +146,12 @@ impl Node {
         let ready = status.ready && !needs_password;
         board.set_status(NodeStatus { ready, ..status });
         let setting = first_setup.run(board.clone(), handle.clone());
+        let adding = PasswordFiles::of(config).run(board.clone(), handle.clone(), clock);
+        // In this order: any user makes the cluster count as set up.
+        let setting = async move {
+            setting.await;
+            adding.await;
+        };
         tasks.spawn("first setup", until(tasks.stopping(), setting));
 
         let lender = Arc::new(ConnectionLender::default());

@@ -17,8 +17,8 @@ const USER: &str = "run";
 const PASSWORD: &str = "a-password-of-the-instances";
 const PASSWORD_FILE: &str = "run-user.password";
 /// The rights that `docs/security/authentication.md` lists.
-const RIGHTS: &str =
-    "+ping +info +subscribe +cfg|by +cfg|get +cfg|inherit +cfg|status +cfg|monitor +cfg|start +sentinel allchannels";
+const RIGHTS: &str = "&+switch-master +ping +info +subscribe +sentinel|config +sentinel|failover +sentinel|master +sentinel|replicas \
+                      +sentinel|reset +sentinel|set +cfg|by +cfg|get +cfg|inherit +cfg|monitor +cfg|start +cfg|status";
 /// Added to the port of Redis for `--primary-listen`.
 const FORWARDER_PORT: u16 = 20_000;
 /// Added to the port of Redis for `--http-listen`.

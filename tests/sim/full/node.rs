@@ -330,6 +330,8 @@ impl Machine {
             previous_secret: None,
             initial_password_file: None,
             initial_password: None,
+            default_password_file: None,
+            run_password_file: None,
             initial_admin_hash: None,
             initial_maintenance: false,
             initial_protect_local: false,

@@ -14,7 +14,7 @@ use cfgserver_client::replies;
 use cfgserver_client::terminal::say_document;
 use cfgserver_io::random;
 use cfgserver_io::secret::Secret;
-use cfgserver_model::access::{PasswordHash, UserName};
+use cfgserver_model::access::{PasswordHash, RUN_RULES, UserName};
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use clap::{Args, ValueEnum};
@@ -38,6 +38,9 @@ Examples:
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
 const PROTECT_LOCAL: &str = "protect-local";
+/// The commands of the role `run` in 0.6.0, which its users keep.
+const WIDER_RUN_RULES: &str =
+    "+ping +info +subscribe +sentinel +cfg|by +cfg|get +cfg|inherit +cfg|monitor +cfg|start +cfg|status";
 const CLOSES_DEFAULT: &str = "Clients that do not log in will be refused, also on the nodes' own hosts. Continue?";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -74,10 +77,7 @@ impl Role {
                  +sentinel|get-master-addr-by-name +sentinel|master +sentinel|masters +sentinel|replicas +sentinel|slaves +cfg|topology \
                  +cfg|proxy"
             }
-            Self::Run => {
-                "allchannels +ping +info +subscribe +sentinel +cfg|by +cfg|get +cfg|inherit +cfg|monitor +cfg|start \
-                 +cfg|status"
-            }
+            Self::Run => RUN_RULES,
             Self::Monitoring => {
                 "+ping +info +role +client|setname +client|setinfo +sentinel|ckquorum +sentinel|master +sentinel|masters \
                  +sentinel|replicas +sentinel|sentinels +sentinel|slaves +cfg|explain +cfg|metrics +cfg|nodes \
@@ -96,6 +96,9 @@ impl Role {
                 .collect()
         }
         let own = for_commands(line.split(' ').skip(2));
+        if own == for_commands(WIDER_RUN_RULES.split(' ')) {
+            return Some(Self::Run);
+        }
         Self::value_variants()
             .iter()
             .copied()
