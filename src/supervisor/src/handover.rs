@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 use crate::group::Member;
-use crate::instance::{Instance, listed_replicas};
+use crate::instance::{Instance, is_auth_error, listed_replicas};
 use crate::nodes::Nodes;
 use crate::redis_config::RedisCommand;
 use crate::redis_files::replace_setting;
@@ -179,21 +179,32 @@ impl Handover<'_, '_> {
         if !group.is_managed {
             return Ok(Progress::Impossible("automatic failover is off"));
         }
-        let mut successors = Vec::new();
+        let (mut successors, mut with_same_password, mut is_password_changing) = (Vec::new(), None, false);
         let is_local = |replica: &&Member| replica.is_connected && !replica.follows_remotely;
         for replica in group.replicas.iter().filter(is_local) {
             match Instance::at(self.config, replica.place()).info().await {
                 Ok(info) if info.priority != Some(0) => {
-                    successors.push(Some(info.memory).filter(|_| replica.can_take_over()))
+                    successors.push(Some(info.memory).filter(|_| replica.can_take_over()));
+                    if replica.can_take_over() {
+                        with_same_password = Some(replica.address.to_string());
+                    }
                 }
-                Err(_) if replica.is_up() => successors.push(None),
+                Err(fault) if replica.is_up() => {
+                    successors.push(None);
+                    is_password_changing |= is_auth_error(&fault);
+                }
                 _ => {}
             }
         }
         if successors.is_empty() {
             return Ok(Progress::Impossible(NO_SUCCESSOR));
         }
-        let Err(refusal) = self.nodes.lock().await.fail_over(&["COORDINATED"]).await? else {
+        let mut options = vec!["COORDINATED"];
+        // While a rolling update turns passwords on, a replica that has none yet could not follow a primary that has one.
+        if is_password_changing && let Some(successor) = &with_same_password {
+            options.extend(["TO", successor]);
+        }
+        let Err(refusal) = self.nodes.lock().await.fail_over(&options).await? else {
             return Ok(Progress::Pending("the switchover has not finished".to_owned()));
         };
         let limit = own.and_then(|own| smaller_cache(own.memory, &successors));

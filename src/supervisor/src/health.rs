@@ -46,6 +46,10 @@ impl Health {
         readiness.state = Some(state);
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        lock(&self.0).is_stopping
+    }
+
     /// Returns whether the instance was stopping already.
     pub(crate) fn set_stopping(&self) -> bool {
         let mut readiness = lock(&self.0);

@@ -9,9 +9,12 @@
 //! handover   moves the primary away: before SIGTERM, and after a crash
 //! ```
 //!
+//! `supervision` runs these for one process, and `damaged_files` starts a second one if a replica cannot load its data.
+//!
 //! The leader decides the roles, with three exceptions: this crate chooses the primary of a group that the nodes do not have, attaches a
 //! replica that they do not know, and finds its role alone if they lack or deny `CFG START`. It keeps no state of its own.
 
+mod damaged_files;
 mod forward;
 mod group;
 mod handover;
@@ -25,6 +28,7 @@ mod process;
 mod redis_config;
 mod redis_files;
 mod startup;
+mod supervision;
 mod upkeep;
 
 use std::net::SocketAddr;
@@ -41,16 +45,14 @@ use cfgserver_model::{DurationMs, GroupName, HostPort, StartReport};
 pub use password::Password;
 pub use redis_config::RedisCommand;
 use tokio::sync::Mutex;
-use tracing::info;
 
 use crate::health::Health;
 use crate::nodes::Nodes;
-use crate::process::{RedisProcess, Signals};
-use crate::upkeep::Upkeep;
+use crate::process::Signals;
+use crate::supervision::Supervision;
 
 /// The target of this crate's log lines.
 const LOG: &str = "cfgserver::run";
-const TERMINATE_AGAIN: Duration = Duration::from_secs(5);
 
 /// The validated options of `cfgserver run`.
 #[derive(Debug)]
@@ -103,60 +105,40 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
     }
     config.redis.check_acl_file(config.password.initial.is_some())?;
     // All requests share one connection, which still works while DNS does not.
-    let nodes = Mutex::new(Nodes::new(config));
+    let nodes = Mutex::new(Nodes::new(config, clock));
     let (me, role) = tokio::select! {
         () = signals.stop() => return Ok(0),
         found = startup::find_role(config, &nodes, &health, clock) => found,
     };
-    let mut upkeep = Upkeep::new(config);
-    let mut redis = RedisProcess::start(config, &role, clock).await?;
-    let stopping = async {
-        signals.forward_until_stop(redis.pid).await;
-        info!(target: LOG, "stopping");
-        health.set_stopping();
-        let settings = handover::SavedSettings::new(&config.redis);
-        tokio::select! {
-            () = handover::prepare_to_stop(config, &me, &nodes, &settings, clock) => {}
-            () = signals.forward_until_stop(redis.pid) => {}
-        }
-        // Restore the settings now rather than on drop: this process may be killed while Redis saves its data.
-        settings.restore();
-        loop {
-            process::terminate(redis.pid);
-            // Redis refuses to stop while it writes its first append-only file, as after a full resync, and does not try again.
-            _ = tokio::time::timeout(TERMINATE_AGAIN, signals.forward_until_stop(redis.pid)).await;
-        }
+    let mut supervision = Supervision {
+        config,
+        clock,
+        me: &me,
+        nodes: &nodes,
+        health: &health,
+        primary: &primary,
+        signals,
     };
-    let ended = tokio::select! {
-        status = redis.child.wait() => Ok(status?),
-        fault = upkeep.run(&health, clock) => Err(fault),
-        never = stopping => never,
-        never = monitor::track_group(config, &nodes, &primary, &health, clock) => match never {},
-    };
-    let was_stopping = health.set_stopping();
-    let status = match ended {
-        Ok(status) => status,
-        Err(fault) => {
-            process::terminate(redis.pid);
-            redis.child.wait().await?;
-            return Err(fault);
-        }
-    };
-    let code = redis.finish(status);
-    if !was_stopping {
+    let mut exit = supervision.run_redis(&role).await?;
+    if exit.has_failed_to_start && !health.is_stopping() {
+        exit = damaged_files::start_without(&mut supervision, &role)
+            .await?
+            .unwrap_or(exit);
+    }
+    if !health.set_stopping() {
         let report = StartReport {
-            ended: upkeep.run_id.take(),
+            ended: exit.run_id,
             ..me.clone()
         };
         handover::report_exit(config, &report, &nodes, clock).await;
     }
     let files = config.redis.clone();
-    if !status.success()
+    if exit.code != 0
         && let Err(error) = tokio::task::spawn_blocking(move || files.discard_snapshot_copy()).await?
     {
         tracing::warn!(target: LOG, %error, "cannot remove the append-only copy of the snapshot");
     }
-    Ok(code)
+    Ok(exit.code)
 }
 
 async fn sleep_ms(ms: DurationMs) {

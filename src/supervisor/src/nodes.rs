@@ -8,13 +8,14 @@ use cfgserver_client::ask::{NodeClient, NodeResult, parse_document, request};
 use cfgserver_client::login::error_text;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::{Fields, Info, list};
+use cfgserver_io::clock::Clock;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{HostPort, StartReport, StartRole};
 use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tokio::sync::Notify;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::group::Group;
 use crate::instance::is_refusal;
@@ -32,6 +33,7 @@ const RESUBSCRIBE_MS: u64 = 250;
 
 pub(crate) struct Nodes<'a> {
     config: &'a RunConfig,
+    clock: Clock,
     connection: Option<NodeClient>,
     /// The number of connection attempts, which selects the next address.
     attempts: usize,
@@ -48,9 +50,10 @@ pub(crate) struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub(crate) fn new(config: &'a RunConfig) -> Self {
+    pub(crate) fn new(config: &'a RunConfig, clock: Clock) -> Self {
         Self {
             config,
+            clock,
             connection: None,
             attempts: 0,
             redirect: None,
@@ -100,10 +103,12 @@ impl<'a> Nodes<'a> {
         self.are_down = false;
         // Allow one extra attempt, because the first may fail on a cached connection that has been closed.
         for _ in 0..=self.config.nodes.addresses.len() {
+            let asked_at = self.clock.now();
             match self.ask_one().await {
                 Ok(group) => return Ok(group),
                 Err(fault) => {
-                    refusals = if is_refusal(&fault) { refusals + 1 } else { 0 };
+                    let is_refused = is_refusal(&fault, self.clock.now().since(asked_at));
+                    refusals = if is_refused { refusals + 1 } else { 0 };
                     faults.push(format!("{fault:#}"));
                 }
             }
@@ -245,7 +250,8 @@ impl<'a> Nodes<'a> {
             .await
     }
 
-    /// Lets this process's user log in on the nodes with one more password, unless it can already. Returns whether it could not.
+    /// Lets this process's user log in on the nodes with one more password, unless it can already. Returns whether it has added it.
+    /// The role `run` may not: its nodes read the new password from a file of their own.
     pub(crate) async fn grant_own_password(&mut self, password: &Secret) -> anyhow::Result<bool> {
         let mut login = self.config.nodes.login.clone();
         login.password = Some(password.clone());
@@ -262,8 +268,14 @@ impl<'a> Nodes<'a> {
             reply => return Ok(reply.map(|_| false)?),
         }
         let words = grant(&login.user, password);
-        self.require(&words.each_ref().map(String::as_str)).await?;
-        Ok(true)
+        match self.change(&words.each_ref().map(String::as_str)).await? {
+            Ok(_) => Ok(true),
+            Err(refusal) if ErrorReplyKind::of(&refusal).is_denial() => {
+                info!(target: LOG, "the password file for the nodes has changed: using the old password until they accept the new one");
+                Ok(false)
+            }
+            Err(refusal) => bail!(refusal),
+        }
     }
 
     /// Creates the group with the instance at `primary`.

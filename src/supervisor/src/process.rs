@@ -6,6 +6,7 @@ use std::process::{ExitStatus, Stdio};
 
 use anyhow::Context;
 use cfgserver_io::clock::Clock;
+use cfgserver_model::access::UserName;
 use cfgserver_model::{DurationMs, Instant, WriteMinimum};
 use rustix::fs::Mode;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -132,9 +133,12 @@ fn credentials(config: &RunConfig) -> String {
         "" => [("masterauth", password.bytes()), ("requirepass", password.bytes())],
         user => [("masterauth", password.bytes()), ("masteruser", user.as_bytes())],
     };
-    let missing = settings
-        .into_iter()
-        .filter(|(name, _)| config.redis.get(name).is_none());
+    // CONFIG REWRITE may have saved the `masteruser default` that `upkeep` sets.
+    let is_missing = |name: &str| match config.redis.get(name) {
+        Some(value) => name == "masteruser" && value == UserName::DEFAULT,
+        None => true,
+    };
+    let missing = settings.into_iter().filter(|(name, _)| is_missing(name));
     missing
         .map(|(name, value)| format!("{name} {}\n", quoted(value)))
         .collect()

@@ -168,6 +168,7 @@ pub(crate) fn canonical(name: &str) -> String {
         "slaveof" => "replicaof",
         "slave-priority" => "replica-priority",
         "primaryauth" => "masterauth",
+        "primaryuser" => "masteruser",
         name => name,
     }
     .to_owned()

@@ -18,7 +18,7 @@ impl RedisCommand {
         self.dir().join(self.get(setting).unwrap_or(default))
     }
 
-    fn snapshot(&self) -> PathBuf {
+    pub(crate) fn snapshot(&self) -> PathBuf {
         self.path("dbfilename", "dump.rdb")
     }
 

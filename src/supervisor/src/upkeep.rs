@@ -5,6 +5,7 @@ use anyhow::{anyhow, bail};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::secret::Secret;
 use cfgserver_io::tls::{FileStamp, file_stamp};
+use cfgserver_model::access::UserName;
 use cfgserver_model::{DurationMs, Instant, RunId};
 use tracing::{info, warn};
 
@@ -12,7 +13,7 @@ use crate::health::Health;
 use crate::instance::{Instance, is_auth_error, is_silence};
 use crate::monitor::POLL_MS;
 use crate::password::{as_word, grant};
-use crate::{LOG, RunConfig, sleep_ms};
+use crate::{LOG, RunConfig, damaged_files, sleep_ms};
 
 /// How long Redis may be silent before `/live` fails. A restart would not help a command that is only slow.
 const SILENT_MS_MAX: DurationMs = 60_000;
@@ -37,6 +38,10 @@ pub(crate) struct Upkeep<'a> {
     warning: Option<String>,
     /// The process that replied first. A later one at this port would not be the child.
     pub(crate) run_id: Option<RunId>,
+    /// Whether Redis has replied, and was not known to be loading its data.
+    pub(crate) has_started: bool,
+    has_synced: bool,
+    has_named_user: bool,
 }
 
 impl<'a> Upkeep<'a> {
@@ -49,6 +54,9 @@ impl<'a> Upkeep<'a> {
             granted: None,
             warning: None,
             run_id: None,
+            has_started: false,
+            has_synced: false,
+            has_named_user: false,
         }
     }
 
@@ -65,11 +73,19 @@ impl<'a> Upkeep<'a> {
                     self.run_id.get_or_insert(info.run_id);
                     replied_at = (!info.loading).then(|| clock.now());
                     if !info.loading {
+                        self.has_started = true;
+                        self.name_default_user().await;
                         self.pass_on_changes().await;
+                    }
+                    if info.primary_link_up && !std::mem::replace(&mut self.has_synced, true) {
+                        damaged_files::note_resync(&self.config.redis);
                     }
                 }
                 Err(fault) if is_silence(&fault) => {}
-                Err(_) => replied_at = replied_at.map(|_| clock.now()),
+                Err(_) => {
+                    self.has_started = true;
+                    replied_at = replied_at.map(|_| clock.now());
+                }
             }
             let is_hung = replied_at.is_some_and(|at| clock.now().since(at) >= SILENT_MS_MAX);
             health.set_hang(is_hung.then(|| format!("Redis has not responded for {} s", SILENT_MS_MAX / 1_000)));
@@ -100,6 +116,19 @@ impl<'a> Upkeep<'a> {
             }
             delay_ms = POLL_MS.min(delay_ms + FIRST_POLL_MS);
         }
+    }
+
+    /// Lets Redis follow a primary that has no password yet, which refuses `AUTH PASSWORD`, but accepts any password with a user's name.
+    /// This is no start option, because Redis before 6 lacks it.
+    async fn name_default_user(&mut self) {
+        let RunConfig {
+            password, user, redis, ..
+        } = self.config;
+        if self.has_named_user || password.initial.is_none() || !user.is_empty() || redis.get("masteruser").is_some() {
+            return;
+        }
+        let reply = self.own.call(&["CONFIG", "SET", "masteruser", UserName::DEFAULT]).await;
+        self.has_named_user = !reply.is_err_and(|fault| is_silence(&fault));
     }
 
     async fn pass_on_changes(&mut self) {

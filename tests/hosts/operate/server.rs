@@ -262,6 +262,17 @@ impl Server {
         _ = fs::remove_file(self.folder.join("appendonly.aof"));
     }
 
+    /// Leaves blocks of zeros in its files, as a power cut can. The process must not run.
+    pub(crate) fn damage(&self) {
+        fs::write(self.folder.join("dump.rdb"), [0; 4_096]).unwrap();
+        for entry in fs::read_dir(self.folder.join("appendonlydir")).into_iter().flatten() {
+            let file = entry.unwrap().path();
+            if file.to_string_lossy().ends_with(".incr.aof") {
+                fs::write(file, [0; 4_096]).unwrap();
+            }
+        }
+    }
+
     /// Lets its snapshots fail, or succeed again: a folder is in the way of the file.
     pub(crate) fn block_snapshots(&self, block: bool) {
         let path = self.folder.join("dump.rdb");

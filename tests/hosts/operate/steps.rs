@@ -126,5 +126,6 @@ const OF_EVERY_FLEET: &[Step] = &[
     accident("abandoned-transfer", 1, nodes::abandon_transfer),
     accident("kill-node", 1, nodes::kill_node),
     accident("redis-crash", 1, supervised::crash),
+    accident("damaged-files", 1, supervised::damage_replica),
     accident("isolated-primary", 1, supervised::isolate_primary),
 ];

@@ -1,10 +1,13 @@
 //! `cfgserver run` with plain processes. Each one has a hosts file of its own, so that names can move and be stale.
 
 mod changes;
+mod damaged_files;
 mod earlier_nodes;
 mod failures;
 mod moving_in;
+mod node_users;
 pub(crate) mod pods;
+mod service_mesh;
 
 use std::net::SocketAddr;
 

@@ -2,9 +2,11 @@
 //! finds their primary. A group is never created from a replica's data.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use cfgserver_model::{Address, DurationMs, HostPort, InstanceInfo, Instant, Role, StartReport};
+use tokio::io::AsyncReadExt;
 use tracing::info;
 
 use super::Startup;
@@ -16,6 +18,9 @@ use crate::{LOG, RunConfig, monitor};
 const CREATE_AFTER_MS: DurationMs = 2 * monitor::POLL_MS;
 /// A snapshot that was written this long before the replicas lost their links is the one of the shutdown.
 const SHUTDOWN_MS: DurationMs = 5_000;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The proxy of a service mesh gives up on an address after 10 s at the latest.
+const HELD_BY_PROXY: Duration = Duration::from_secs(12);
 
 impl Startup<'_, '_> {
     pub(super) async fn create_group(&mut self, me: &StartReport, missing_since: Instant) -> anyhow::Result<()> {
@@ -46,7 +51,7 @@ impl Startup<'_, '_> {
                 // A dual-stack name leads to one process twice.
                 Ok(info) if running.iter().any(|(_, known)| known.run_id == info.run_id) => {}
                 Ok(info) => running.push((address, info)),
-                Err(fault) if is_silence(&fault) && !accepts_connections(address).await => continue,
+                Err(fault) if is_silence(&fault) && !holds_connections(address).await => continue,
                 Err(fault) => {
                     self.has_seen_members = true;
                     bail!(
@@ -107,10 +112,14 @@ async fn addresses_of(name: &HostPort) -> anyhow::Result<Vec<Address>> {
     Ok(ips.into_iter().map(with_port).collect())
 }
 
-/// A process that hangs, or speaks another protocol, is still running.
-async fn accepts_connections(address: Address) -> bool {
-    let limit = std::time::Duration::from_secs(1);
-    cfgserver_io::net::connect(&address.to_string(), limit).await.is_ok()
+/// Whether a process that hangs, or speaks another protocol, is running there. That keeps an idle connection open, whereas the proxy of
+/// a service mesh accepts every connection, and closes it if nothing is behind it.
+async fn holds_connections(address: Address) -> bool {
+    let Ok(mut stream) = cfgserver_io::net::connect(&address.to_string(), CONNECT_TIMEOUT).await else {
+        return false;
+    };
+    let read = tokio::time::timeout(HELD_BY_PROXY, stream.read(&mut [0])).await;
+    !matches!(read, Ok(Ok(0) | Err(_)))
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Groups under `cfgserver run`: crashes, rolling restarts, new secrets, and a network partition around the primary.
+//! Groups under `cfgserver run`: crashes, damaged files, rolling restarts, new secrets, and a network partition around the primary.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -76,6 +76,24 @@ pub(super) fn crash(run: &mut Run) {
     }
     run.meanwhile();
     run.fleet.start(&[address]);
+}
+
+/// A replica loses power, which damages its files. Beside another step they stay whole: it may take the primary away for good.
+pub(super) fn damage_replica(run: &mut Run) {
+    let group = draw(run, |_| true);
+    let Some(primary) = run.fleet.primary(group) else {
+        return;
+    };
+    let replica = (primary + 1) % run.fleet.groups[group].members.len();
+    let address = run.take_away(group, replica);
+    run.fleet.groups[group].members[replica].process.kill();
+    if run.is_alone() {
+        run.say(format!("the replica at {address} returns with damaged files"));
+        run.fleet.groups[group].members[replica].damage();
+    }
+    run.meanwhile();
+    run.fleet.start(&[address]);
+    are_ready(run, group);
 }
 
 pub(super) fn rolling_restart(run: &mut Run) {
