@@ -9,15 +9,16 @@
 # Other containers connect to redis:6379, or as Sentinel clients to node-1, node-2 and node-3. The host connects to 127.0.0.1:6379.
 name: cfgserver
 
-# Asks for /ready with bash, because the images have no HTTP client. "docker inspect" shows the reason of a failure.
+# Asks for /ready: Alpine images have wget, and Debian's only bash. "docker inspect" shows the reason of a failure.
 x-healthcheck: &healthcheck
   test:
     - CMD
-    - bash
+    - sh
     - -c
-    - >-
-      exec 3<>/dev/tcp/127.0.0.1/9121 && printf 'GET /ready HTTP/1.0\r\n\r\n' >&3
-      && read -r _ code _ <&3 && tail -n 1 <&3 && [ "$$code" = 200 ]
+    - |
+      command -v bash >/dev/null || exec wget -qO- http://127.0.0.1:9121/ready
+      exec bash -c 'exec 3<>/dev/tcp/127.0.0.1/9121 && printf "GET /ready HTTP/1.0\r\n\r\n" >&3 &&
+        read -r _ code _ <&3 && tail -n 1 <&3 && [ "$$code" = 200 ]'
   interval: 5s
   timeout: 3s
   retries: 3
@@ -41,7 +42,6 @@ x-node: &node
     CFGSERVER_NODES_PASSWORD: ${NODE_PASSWORD}
 
 x-redis: &redis
-  # Must have glibc 2.36 or later: a Debian image, not Alpine.
   image: ${REDIS_IMAGE:-redis:7.4-bookworm}
   user: "999:999"
   restart: unless-stopped
@@ -65,7 +65,8 @@ x-redis: &redis
         *loadmodule*) ;;
         *"-server --"*) set -- $$(command -v ${REDIS_ENTRYPOINT:-docker-entrypoint.sh}) "$$@" ;;
       esac
-      exec /opt/cfgserver/cfgserver run main --name "$$(hostname)" --first redis-1 --members redis-1,redis-2,redis-3 \
+      exec /opt/cfgserver/ld.so --library-path /opt/cfgserver /opt/cfgserver/cfgserver \
+        run main --name "$$(hostname)" --first redis-1 --members redis-1,redis-2,redis-3 \
         --set down-after-milliseconds=5000 --primary-listen :6379 --http-listen :9121 -- "$$@"
   environment:
     CFGSERVER_NODES: node-1,node-2,node-3
@@ -75,11 +76,20 @@ x-redis: &redis
     default: {aliases: [redis]}
 
 services:
-  # Copies the program for the Redis containers. The rename lets it replace one that is running.
+  # Copies the program with its loader and libraries, so that it needs nothing of the Redis image. A rename can replace a file in use.
   install:
     image: ${CFGSERVER_IMAGE:-cfgserver}
     user: root
-    entrypoint: [sh, -c, "cp /usr/bin/cfgserver /opt/cfgserver/new && mv /opt/cfgserver/new /opt/cfgserver/cfgserver"]
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        put() { cp "$$1" /opt/cfgserver/new && mv /opt/cfgserver/new "/opt/cfgserver/$$2"; }
+        LD_TRACE_LOADED_OBJECTS=1 /usr/bin/cfgserver | while read -r name _ path _; do
+          case $$name in /*) put "$$name" ld.so ;; esac
+          case $$path in /*) put "$$path" "$${name##*/}" ;; esac
+        done
+        put /usr/bin/cfgserver cfgserver
     volumes: ["program:/opt/cfgserver"]
   node-1: {<<: *node, hostname: node-1, volumes: ["node-1:/var/lib/cfgserver"]}
   node-2: {<<: *node, hostname: node-2, volumes: ["node-2:/var/lib/cfgserver"]}

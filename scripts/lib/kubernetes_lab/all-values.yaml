@@ -4,11 +4,12 @@ commonLabels: {team: shop, cost-centre: 12345678}
 commonAnnotations: {owner: shop}
 imagePullSecrets: [{name: first}, second]
 serviceAccount: {create: true, annotations: {role: none}}
-auth: {redisPassword: "12345678", previousClusterSecret: old, appUser: shop}
+auth: {redisPassword: "12345678", previousClusterSecret: old, appUser: shop, runPassword: for-pods}
+image: {digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}
 tls: {existingSecret: certificate}
 groups:
   - name: main
-  - name: small
+  - name: my_Small.cache
     persistence: false
     runAsUser: null
     useEntrypoint: false

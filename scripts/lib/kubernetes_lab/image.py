@@ -13,7 +13,7 @@ import tarfile
 from pathlib import Path
 
 # What the chart, the manual's steps and `kubectl cp` need.
-COMMANDS = ["cat", "cp", "rm", "sh", "sleep", "tar", "test", "timeout"]
+COMMANDS = ["cat", "cp", "mv", "rm", "sh", "sha256sum", "sleep", "tar", "test", "timeout"]
 # Like the entrypoints of the official images, it appends arguments.
 ENTRYPOINT = '#!/usr/bin/sh\nexec "$@" --slowlog-max-len 77\n'
 
@@ -52,26 +52,43 @@ def pack_base(folder: Path, cfgserver: Path, valkey: Path) -> Path:
     return pack(root)
 
 
+def pack_without_glibc(folder: Path) -> Path:
+    """Stands in for an Alpine image: Redis brings its own libraries, and neither they nor the loader are in their usual places."""
+    root = folder / "alpine"
+    install(root, folder / "tools/debian/bin/busybox", "usr/bin/busybox")
+    for command in COMMANDS:
+        (root / "usr/bin" / command).symlink_to("busybox")
+    own = root / "opt/redis"
+    for name in ["redis-server", "redis-cli"]:
+        install(own, Path(shutil.which(name) or ""), f"bin/{name}")
+        loader = next(own.rglob("ld-linux*")).relative_to(root)
+        libraries = ":".join({f"/{library.parent.relative_to(root)}" for library in own.rglob("*.so*")})
+        (root / "usr/bin" / name).write_text(f'#!/usr/bin/sh\nexec /{loader} --library-path {libraries} /opt/redis/bin/{name} "$@"\n')
+        (root / "usr/bin" / name).chmod(0o755)
+    return pack(root)
+
+
 def main(folder: Path, cfgserver: Path, valkey: Path, previous_version: str, previous: Path) -> None:
     layers = [pack_base(folder, cfgserver, valkey)]
     if previous != cfgserver:
         install(folder / "older", previous, "usr/bin/cfgserver")
         layers.append(pack(folder / "older"))
-    digests = {layer: f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}" for layer in layers}
+    alpine = pack_without_glibc(folder)
+    digests = {layer: f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}" for layer in [*layers, alpine]}
     last_stage = (Path(__file__).parents[2] / "packaging/Containerfile").read_text().rpartition("\nFROM ")[2]
     variables = ["PATH=/usr/bin:/opt/valkey/bin", *re.findall(r"\bCFGSERVER_\w+=\S+", last_stage)]
     version = subprocess.check_output([cfgserver, "--version"], text=True).split()[1]
     files: dict[str, object] = {}
     manifest = []
     images = [(f"cfgserver:{version}", ["cfgserver"], layers[:1]), (f"cfgserver:{previous_version}", ["cfgserver"], layers),
-              ("redis:1", [], layers[:1]), ("pause:1", ["sleep", "inf"], layers[:1])]
+              ("redis:1", [], layers[:1]), ("redis:alpine", [], [alpine]), ("pause:1", ["sleep", "inf"], layers[:1])]
     for tag, entrypoint, own in images:
         name = tag.replace(":", "-") + ".json"
         rootfs = {"type": "layers", "diff_ids": [digests[layer] for layer in own]}
         files[name] = {"architecture": "amd64", "os": "linux", "rootfs": rootfs, "config": {"Entrypoint": entrypoint, "Env": variables}}
         manifest.append({"Config": name, "RepoTags": [f"lab.test/{tag}"], "Layers": [layer.name for layer in own]})
     with tarfile.open(folder / "images.tar", "w") as archive:
-        for layer in layers:
+        for layer in digests:
             archive.add(layer, layer.name)
             layer.unlink()
         for name, document in {**files, "manifest.json": manifest}.items():

@@ -5,6 +5,8 @@ import ssl
 import time
 from pathlib import Path
 
+import redis
+
 from cluster import DOMAIN, Failure, expect, run, wait_for
 from release import DOWN_AFTER_S, FOLDER, PAUSE_S, REDIS_IMAGE, Release, check_jobs, get, packaged_chart, report
 
@@ -144,18 +146,54 @@ def scene_open() -> None:
         wait_for("the new node", lambda: release.nodes("CFG", "NODE", "ADD", 4, f"{release.host('nodes', 1)}:26379"))
 
 
+def scene_closing() -> None:
+    """Passwords are turned on in a running release, whose primary is the first pod to be replaced."""
+    release = Release.with_writers("closing", {"auth": {"enabled": False}})
+    with release.step("the last pod becomes the primary", PAUSE_S):
+        release.cfgserver("switchover", "main", "--to", f"{release.host('main', 2)}:6379")
+    # With a user name, an instance without a password accepts any. So clients can get theirs first.
+    for writer in release.writers:
+        writer.stopping.set()
+    release.has_auth = True
+    login = release.redis_login()
+    for writer in release.writers:
+        writer.client = redis.Redis(f"closing-main.{DOMAIN}", **release.options(login))
+    earlier, release.writers = release.writers, []
+    release.write_to("main with a password", f"closing-main.{DOMAIN}")
+    release.wait_for_writes()
+    # The nodes restart at the same time as the instances, so a switchover may have to wait for a new leader.
+    with release.step("auth.enabled is turned on", DOWN_AFTER_S):
+        release.upgrade("--set=auth.enabled=true")
+    expect("the earlier writes that are lost", [at for writer in earlier for at in writer.take_lost()], [])
+    for pod, port in [(f"closing-{part}-{ordinal}", port) for part, port in [("main", 6379), ("nodes", 26379)] for ordinal in range(3)]:
+        reply = run("kubectl", "exec", pod, "--", "redis-cli", "-p", port, "INFO")
+        expect(f"whether {pod} demands a password", reply.startswith("NOAUTH"), True)
+
+
+def scene_alpine() -> None:
+    """A Redis image without glibc, whose pods do not have the administrator's password."""
+    release = Release.with_writers("alpine", {"redis": {"image": "lab.test/redis:alpine"}})
+    for missing in ["/lib64", "/run/auth/node-password"]:
+        run("kubectl", "exec", "alpine-main-0", "--", "test", "!", "-e", missing)
+    with release.step("rolling update of Redis", PAUSE_S):
+        run("kubectl", "rollout", "restart", "statefulset", "alpine-main")
+
+
 def scene_upgrade() -> None:
     """An upgrade from the previous release's chart, with --reuse-values."""
     if not (FOLDER / "previous").exists():
         return
     release = Release.with_writers("upgrade", {"image": {"repository": "lab.test/cfgserver"}}, FOLDER / "previous")
     before, secret = processes(), release.secret()
+    release.nodes("ACL", "SETUSER", "app", "-role")
+    app = release.nodes("ACL", "GETUSER", "app")
     # The nodes restart at the same time as the instances, so a switchover may have to wait for a new leader.
     with release.step("upgrade of the chart and the program", DOWN_AFTER_S):
         release.upgrade()
     after = processes()
     expect("the pods that were replaced", {pod for pod in after if after[pod] != before.get(pod)}, set(before))
     expect("whether the passwords are kept", secret.items() <= release.secret().items(), True)
+    expect("the user app", release.nodes("ACL", "GETUSER", "app"), app)
     release.write_by_sentinel("main")
     release.wait_for_writes()
     with release.step("a switchover, with clients of the old and the new user", DOWN_AFTER_S):
@@ -174,7 +212,7 @@ def scene_password() -> None:
         for user, password, key in [("app", "new-for-apps", "app-password"), ("default", "new-for-nodes", "node-password")]:
             expect(f"{user}'s old password", release.nodes("AUTH", user, old[key]), "OK")
             expect(f"{user}'s new password", release.nodes("AUTH", user, password), "OK")
-        for pod in before:
+        for pod in [pod for pod in before if "-nodes-" in pod]:
             wait_for("the changed file", lambda: expect(pod, run("kubectl", "exec", pod, "--", "cat", "/run/auth/node-password"), "new-for-nodes"))
         release.nodes("ACL", "SETUSER", "default", f"<{old['node-password']}")
     expect("the containers", processes(), before)
@@ -186,6 +224,23 @@ def scene_password() -> None:
     for pod in [f"password-main-{ordinal}" for ordinal in range(3)]:
         expect(f"the new password on {pod}", release.instance(pod, "AUTH", "new-for-redis"), "OK")
         expect(f"whether {pod} takes the old password", release.instance(pod, "AUTH", old["redis-password"], codes=(0, 1)) == "OK", False)
+
+
+def scene_lost_secret() -> None:
+    """The chart is installed again on its old volumes, with a new Secret."""
+    release = Release.with_writers("lost")
+    release.instance(release.primary("main"), "SET", "state", "kept")
+    for writer in release.writers:
+        writer.stopping.set()
+    run("helm", "uninstall", "lost", "--wait")
+    run("kubectl", "wait", "--for=delete", "pods", "--all", "--timeout=2m")
+    run("kubectl", "delete", "secret", "lost")
+    release = Release("lost")
+    wait_for("the users on the nodes", check_jobs)
+    release.write_by_sentinel("main")
+    release.settle(had_outage=True)
+    state = release.instance(release.primary("main"), "GET", "state")
+    report("lost: the data with a new Secret", state, state == "kept")
 
 
 def scene_acl() -> None:

@@ -10,7 +10,8 @@ commonAnnotations: {}
 # The cfgserver image. Build it from scripts/packaging/Containerfile and push it to your registry.
 image:
   repository: cfgserver
-  tag: "" # default: the chart's appVersion
+  tag: "" # default: the chart's appVersion. An older program needs its version as the tag.
+  digest: "" # sha256:..., replaces the tag
   pullPolicy: IfNotPresent
 imagePullSecrets: [] # [{name: registry}]
 clusterDomain: cluster.local
@@ -36,6 +37,9 @@ auth:
   appPassword: ""
   # Of the user "exporter" on the nodes, which the Job creates for metrics.serviceMonitor.
   exporterPassword: ""
+  # Of the user "cfgserver-run" on the nodes, as which the Redis pods log in. With an existing Secret: true, and the key run-password.
+  # If it is empty with an existing Secret or nodes.existing, they log in as the administrator.
+  runPassword: ""
   # A Secret with the keys redis-password, node-password and cluster-secret. Without app-password, that user is not created.
   # metrics.serviceMonitor needs exporter-password.
   existingSecret: ""
@@ -45,11 +49,11 @@ tls:
   existingSecret: ""
 
 # One StatefulSet for each group. A group can override every value of "redis": maps are merged, and null unsets a value.
+# Clients use the name as it is. Objects get it in lower case, with "-" for "_" and ".".
 groups:
   - name: main
 
 redis:
-  # Must have glibc 2.36 or later: a Debian image, not Alpine.
   image: redis:7.4-bookworm
   imagePullPolicy: ""
   command: redis-server
@@ -142,6 +146,7 @@ metrics:
   image:
     repository: oliver006/redis_exporter
     tag: v1.80.1
+    digest: ""
     pullPolicy: IfNotPresent
   resources: {}
   containerSecurityContext: {}

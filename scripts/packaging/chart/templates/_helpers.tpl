@@ -16,7 +16,7 @@ objects the component's name ("component") and its values ("values").
   {{- /* An installation that is named after the release alone keeps its names: new ones would leave its volumes behind. */}}
   {{- $isRunning := false }}
   {{- range prepend (.Values.groups | default list) (dict "name" "nodes") }}
-    {{- $found := lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-%s" $release .name) }}
+    {{- $found := lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-%s" $release (include "cfgserver.component" .name)) }}
     {{- $selector := dig "spec" "selector" "matchLabels" dict $found }}
     {{- if and (eq (get $selector "app.kubernetes.io/name") "cfgserver") (include "cfgserver.isOwn" (list $ $found)) }}
       {{- $isRunning = true }}
@@ -44,6 +44,11 @@ objects the component's name ("component") and its values ("values").
 {{- define "cfgserver.isOwn" -}}
 {{- $chart := dig "metadata" "labels" "helm.sh/chart" "" (last .) }}
 {{- if or (not $chart) (regexMatch (printf "^%s-[0-9]+\\.[0-9]" (first .).Chart.Name) $chart) }}true{{ end }}
+{{- end }}
+
+{{/* Takes the name of a group, such as my_Master, and returns it as Kubernetes allows it in the names of objects. */}}
+{{- define "cfgserver.component" -}}
+{{- lower . | replace "_" "-" | replace "." "-" }}
 {{- end }}
 
 {{/* The name of a part's StatefulSet. Kubernetes appends 11 characters to it in a label of at most 63. */}}
@@ -114,8 +119,15 @@ metadata:
   {{- end }}
 {{- end }}
 
+{{/* Takes the values of an image, its default repository and its default tag. A digest replaces the tag. */}}
+{{- define "cfgserver.imageName" -}}
+{{- $image := first . | default dict }}
+{{- $version := ternary (printf "@%v" $image.digest) (printf ":%v" ($image.tag | default (last .))) (not (empty $image.digest)) }}
+{{- print ($image.repository | default (index . 1)) $version | quote }}
+{{- end }}
+
 {{- define "cfgserver.image" -}}
-image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+image: {{ include "cfgserver.imageName" (list .Values.image "" .Chart.AppVersion) }}
 {{- with .Values.image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}
@@ -124,6 +136,21 @@ imagePullPolicy: {{ . }}
 {{/* Takes the root context. Empty unless the chart creates users on the nodes. */}}
 {{- define "cfgserver.hasUsers" -}}
 {{- if and .Values.auth.enabled (not .Values.nodes.existing) }}true{{ end }}
+{{- end }}
+
+{{/* Takes the root context. Empty if image.tag names a release before 0.7.0, whose nodes do not keep users in step with files. */}}
+{{- define "cfgserver.hasPasswordFiles" -}}
+{{- if not (regexMatch "^v?0\\.[0-6](\\.|$)" (toString .Values.image.tag)) }}true{{ end }}
+{{- end }}
+
+{{/*
+Takes the root context. Empty unless the Redis pods log in on the nodes as cfgserver-run. They do so without auth.enabled too, or they
+could not hand over in the rolling update that turns it on.
+*/}}
+{{- define "cfgserver.hasRunUser" -}}
+{{- if or .Values.auth.runPassword (not (or .Values.auth.existingSecret .Values.nodes.existing)) }}
+  {{- include "cfgserver.hasPasswordFiles" . }}
+{{- end }}
 {{- end }}
 
 {{/* Takes a part's values with "storage" and "storageClass". An installed StatefulSet refuses any change here, even of labels. */}}

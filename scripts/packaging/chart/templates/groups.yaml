@@ -4,7 +4,8 @@
 {{- $metrics := .Values.metrics | default dict }}
 {{- $taken := list "nodes" "nodes-pods" }}
 {{- range .Values.groups }}
-{{- $own := list .name (printf "%s-pods" .name) }}
+{{- $component := include "cfgserver.component" .name }}
+{{- $own := list $component (printf "%s-pods" $component) }}
 {{- if or (has (first $own) $taken) (has (last $own) $taken) }}
   {{- fail (printf "group %q: the nodes or another group have a Service with this name, or with this name and -pods" .name) }}
 {{- end }}
@@ -14,13 +15,15 @@
 {{- if and $acl.user (not $auth.enabled) }}
   {{- fail (printf "group %q: acl.user logs in with redis-password, so it needs auth.enabled" .name) }}
 {{- end }}
-{{- $part := dict "root" $ "names" $names "component" .name "values" $redis }}
+{{- $hasOwnLogin := regexMatch "--nodes?-(user|password)|CFGSERVER_NODES?_(USER|PASSWORD)" (toJson (list $redis.extraArgs $redis.extraEnvVars)) }}
+{{- $hasRunUser := and (not $hasOwnLogin) (include "cfgserver.hasRunUser" $) }}
+{{- $part := dict "root" $ "names" $names "component" $component "values" $redis }}
 {{- $name := include "cfgserver.name" $part }}
 {{- $pods := printf "%s-pods.%s" $name $names.domain }}
 {{- $config := $redis.config | default "" }}
 
 {{- $checksums := dict "checksum/config" (sha256sum $config) }}
-{{- /* A generated password never changes. A new node password needs no restart, and only a running pod can hand it to the nodes. */}}
+{{- /* A generated password never changes. A new password for the nodes needs no restart. */}}
 {{- if and $auth.enabled $auth.redisPassword (not $auth.existingSecret) }}
   {{- $_ := set $checksums "checksum/password" (printf "%s %v" $pods $auth.redisPassword | sha256sum) }}
 {{- end }}
@@ -72,7 +75,10 @@ spec:
       initContainers:
         - name: install
           {{- include "cfgserver.image" $ | nindent 10 }}
-          command: [cp, /usr/bin/cfgserver, /opt/cfgserver/]
+          command:
+            - sh
+            - -c
+            - {{ $.Files.Get "files/install.sh" | toYaml | indent 12 | trim }}
           {{- include "cfgserver.container" (set (pick $redis "containerSecurityContext") "resources" ($redis.initResources | default $redis.resources)) | nindent 10 }}
           volumeMounts: [{name: program, mountPath: /opt/cfgserver}]
         {{- with $redis.initContainers }}{{ toYaml . | nindent 8 }}{{ end }}
@@ -83,6 +89,9 @@ spec:
           imagePullPolicy: {{ . }}
           {{- end }}
           command:
+            - /opt/cfgserver/ld.so
+            - --library-path
+            - /opt/cfgserver
             - /opt/cfgserver/cfgserver
             - run
             - {{ quote .name }}
@@ -98,8 +107,13 @@ spec:
             - --primary-listen=:6380
             - --http-listen=:9122
             - --grace-period={{ int $redis.terminationGracePeriodSeconds }}s
-            {{- if $auth.enabled }}
+            {{- if $hasRunUser }}
+            - --node-user=cfgserver-run
+            - --node-password-file=/run/auth/run-password
+            {{- else if $auth.enabled }}
             - --node-password-file=/run/auth/node-password
+            {{- end }}
+            {{- if $auth.enabled }}
             - --auth-pass-file=/run/auth/redis-password
             {{- end }}
             {{- with $acl.user }}
@@ -144,7 +158,7 @@ spec:
         {{- if $metrics.enabled }}
         # No probe: a failing exporter must not take the pod out of the Service.
         - name: metrics
-          image: {{ printf "%s:%v" (($metrics.image).repository | default "oliver006/redis_exporter") (($metrics.image).tag | default "v1.80.1") | quote }}
+          image: {{ include "cfgserver.imageName" (list $metrics.image "oliver006/redis_exporter" "v1.80.1") }}
           imagePullPolicy: {{ ($metrics.image).pullPolicy | default "IfNotPresent" }}
           args:
             - --redis.addr={{ if $hasTls }}rediss{{ else }}redis{{ end }}://localhost:6379
@@ -170,7 +184,7 @@ spec:
       volumes:
         - {name: program, emptyDir: {}}
         - {name: config, configMap: {name: {{ $name }}}}
-        {{- include "cfgserver.secretVolumes" (list $part (list "redis-password" "node-password") (not $auth.enabled)) | nindent 8 }}
+        {{- include "cfgserver.secretVolumes" (list $part (list "redis-password" (empty $hasRunUser | ternary "node-password" "run-password")) (not $auth.enabled)) | nindent 8 }}
         {{- with $acl.existingSecret }}
         - {name: acl, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
         {{- end }}

@@ -82,6 +82,10 @@ spec:
             {{- $keys = append $keys "previous-cluster-secret" }}
             - --previous-cluster-secret-file=/run/auth/previous-cluster-secret
             {{- end }}
+            {{- if include "cfgserver.hasRunUser" . }}
+            {{- $keys = append $keys "run-password" }}
+            - --run-password-file=/run/auth/run-password
+            {{- end }}
             - "--http-listen=[::]:9121"
             {{- if include "cfgserver.isOn" ($nodes.lostWrites).enabled }}
             - --lost-writes-dir=/var/lib/cfgserver/lost-writes
@@ -89,6 +93,9 @@ spec:
             {{- end }}
             {{- if $auth.enabled }}
             - --initial-password-file=/run/auth/node-password
+            {{- if include "cfgserver.hasPasswordFiles" . }}
+            - --default-password-file=/run/auth/node-password
+            {{- end }}
             {{- else }}
             - --protected=no
             {{- end }}

@@ -5,7 +5,8 @@
 
 {{- $given := dict }}
 {{- range $key, $name := dict "redis-password" "redisPassword" "node-password" "nodePassword" "cluster-secret" "clusterSecret"
-  "previous-cluster-secret" "previousClusterSecret" "app-password" "appPassword" "exporter-password" "exporterPassword" }}
+  "previous-cluster-secret" "previousClusterSecret" "app-password" "appPassword" "exporter-password" "exporterPassword"
+  "run-password" "runPassword" }}
   {{- with get $auth $name }}
     {{- /* YAML makes 1.2345678e+07 of 12345678. */}}
     {{- if not (or (kindIs "string" .) (regexMatch "^[0-9]+$" (toString .))) }}
@@ -25,11 +26,17 @@
 {{- end }}
 
 {{- /* Derived rather than random, so that three given values render the same Secret each time. */}}
+{{- $keys := list }}
+{{- if include "cfgserver.hasRunUser" . }}{{ $keys = append $keys "run-password" }}{{ end }}
 {{- if include "cfgserver.hasUsers" . }}
-  {{- range prepend (ternary (list "exporter-password") list (((.Values.metrics).serviceMonitor).enabled | default false)) "app-password" }}
-    {{- $derived := printf "%s %s %s" . (get $data "node-password") (get $data "cluster-secret") | sha256sum | trunc 32 | b64enc }}
-    {{- $_ := set $data . (get $given . | default (get $current .) | default $derived) }}
-  {{- end }}
+  {{- $keys = append $keys "app-password" }}
+  {{- if ((.Values.metrics).serviceMonitor).enabled }}{{ $keys = append $keys "exporter-password" }}{{ end }}
+{{- end }}
+{{- range $keys }}
+  {{- /* Without auth.enabled, node-password need not be given. */}}
+  {{- $nodePassword := eq . "run-password" | ternary "" (get $data "node-password") }}
+  {{- $derived := printf "%s %s %s" . $nodePassword (get $data "cluster-secret") | sha256sum | trunc 32 | b64enc }}
+  {{- $_ := set $data . (get $given . | default (get $current .) | default $derived) }}
 {{- end }}
 # The volumes survive an uninstall, and their data is of no use without these passwords.
 apiVersion: v1

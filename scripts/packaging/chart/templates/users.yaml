@@ -20,6 +20,11 @@ template:
         env:
           - {name: AUTH_DIR, value: /run/auth}
           - {name: APP_USER, value: {{ $root.Values.auth.appUser | default "app" | quote }}}
+          {{- $chosen := list }}
+          {{- range $key, $value := dict "app-password" $root.Values.auth.appPassword "exporter-password" $root.Values.auth.exporterPassword }}
+            {{- if or $value $root.Values.auth.existingSecret }}{{ $chosen = append $chosen $key }}{{ end }}
+          {{- end }}
+          - {name: CHOSEN_PASSWORDS, value: {{ join "\n" $chosen | quote }}}
           {{- if (($root.Values.metrics).serviceMonitor).enabled }}
           {{- $keys = append $keys "exporter-password" }}
           - {name: EXPORTER_USER, value: exporter}
