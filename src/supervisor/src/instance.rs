@@ -7,7 +7,7 @@ use cfgserver_client::ask::request;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, DurationMs, HostPort, InstanceInfo, PROMPT_CLOSE_MS};
+use cfgserver_model::{Address, HostPort, InstanceInfo};
 use cfgserver_redis::{Link, LinkError, auth_request};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
@@ -121,13 +121,9 @@ pub(crate) fn is_silence(fault: &anyhow::Error) -> bool {
     fault.is::<LinkError>() && !is_auth_error(fault)
 }
 
-/// Whether a request that has failed after `took_ms` shows that the host is up, and nothing listens at the port.
-pub(crate) fn is_refusal(fault: &anyhow::Error, took_ms: DurationMs) -> bool {
-    match fault.downcast_ref() {
-        Some(LinkError::Refused) => true,
-        Some(LinkError::Closed) => took_ms < PROMPT_CLOSE_MS,
-        _ => false,
-    }
+/// Whether the host is up, and nothing listens at the port.
+pub(crate) fn is_refusal(fault: &anyhow::Error) -> bool {
+    matches!(fault.downcast_ref(), Some(LinkError::Refused))
 }
 
 pub(crate) fn is_auth_error(fault: &anyhow::Error) -> bool {

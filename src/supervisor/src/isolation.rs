@@ -98,7 +98,7 @@ pub(crate) async fn watch(
         };
         let replicas = group.replicas.iter().filter(|replica| replica.is_up());
         let members = Vec::from_iter(std::iter::once(&group.primary).chain(replicas));
-        let answers = futures_util::future::join_all(members.iter().map(|member| ask(config, member, clock))).await;
+        let answers = futures_util::future::join_all(members.iter().map(|member| ask(config, member))).await;
         let mut answers = Vec::from_iter(members.into_iter().zip(answers));
         let mut last = last.borrow_mut();
         // The nodes may have answered meanwhile.
@@ -115,11 +115,10 @@ pub(crate) async fn watch(
     }
 }
 
-async fn ask(config: &RunConfig, member: &Member, clock: Clock) -> Answer {
-    let asked_at = clock.now();
+async fn ask(config: &RunConfig, member: &Member) -> Answer {
     match Instance::at(config, member.place()).info().await {
         Ok(info) => Answer::Info(Box::new(info)),
-        Err(fault) if is_refusal(&fault, clock.now().since(asked_at)) => Answer::Refused,
+        Err(fault) if is_refusal(&fault) => Answer::Refused,
         Err(_) => Answer::Silent,
     }
 }

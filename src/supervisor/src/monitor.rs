@@ -83,7 +83,7 @@ pub(crate) async fn track_group<'a>(
     tokio::select! {
         never = polling => never,
         never = isolation::watch(config, &last, primary, health, clock) => never,
-        never = Nodes::new(config, clock).watch_switches(&switched) => never,
+        never = Nodes::new(config).watch_switches(&switched) => never,
     }
 }
 

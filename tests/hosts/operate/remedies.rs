@@ -15,6 +15,8 @@ const SNAPSHOT_MS_MAX: u64 = 480_000;
 const READING_MS: u64 = 1_000;
 /// The refusal of `apply` for a new group with two masters follows their addresses.
 const TWO_MASTERS: &str = " have data or replicas, and neither replicates from the other";
+/// The refusal of `apply` for a new group with a replica of something else follows that replica's address.
+const FOLLOWS_STRANGER: &str = " a primary first, or a replica of the listed primary";
 
 /// Does what a complaint, or the refusal of a command, calls for.
 pub(crate) fn apply(run: &mut Run, complaint: &str) {
@@ -25,6 +27,9 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
     }
     if run.restored_at.is_some_and(|at| ms() < at + SNAPSHOT_MS_MAX) {
         take_back_forgotten(&mut run.fleet, complaint);
+    }
+    if run.books.is_restored {
+        attach_to_primary(run, complaint);
     }
     if let Some(since) = run.books.takeover_forgotten_since() {
         for (second, primary) in second_primaries(&run.fleet, complaint) {
@@ -37,6 +42,26 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
             server.call(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
             run.books.came_back.insert(second, since);
             run.say(format!("{second} is made a replica of {primary} by hand"));
+        }
+    }
+}
+
+/// The backup is older than a group, whose replica still follows a keeper. After a power cut, no replication id ties it to its primary.
+fn attach_to_primary(run: &mut Run, complaint: &str) {
+    for (at, _) in complaint.match_indices(FOLLOWS_STRANGER) {
+        let Some(replica) = complaint[..at].rsplit(' ').next().and_then(|word| word.parse().ok()) else {
+            continue;
+        };
+        let groups = run
+            .fleet
+            .groups
+            .iter()
+            .filter(|group| group.place_of(replica).is_some());
+        let mut members = groups.flat_map(|group| &group.members);
+        let primary = members.find(|member| member.fact("replication", "role").as_deref() == Some("master"));
+        if let Some((primary, server)) = primary.map(|member| member.address).zip(run.fleet.server(replica)) {
+            server.call(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
+            run.say(format!("{replica} is made a replica of {primary} by hand"));
         }
     }
 }

@@ -53,7 +53,8 @@ pub fn infer_topology(
         .map(|(address, info)| {
             let (host, port) = (&info.primary_host, info.primary_port);
             format!(
-                "{address} replicates from {host}:{port}, which is not in the list: add it, or make {address} a primary first"
+                "{address} replicates from {host}:{port}, which is not in the list: add it, or make {address} a primary first, or a replica \
+                 of the listed primary"
             )
         })
         .collect();
