@@ -150,7 +150,7 @@ impl ClientCredentials {
         let link = self.dial_kind(NODE_PROBE_COMMAND, place, limit).await;
         link.map_err(|error| match error.downcast_ref() {
             Some(LinkError::Closed) if self.tls.is_none() => {
-                error.context("no reply (a port that requires TLS needs --tls)")
+                error.context("no reply (a port that requires TLS needs --tls), or the node is down behind a proxy")
             }
             _ => error,
         })

@@ -93,8 +93,8 @@ pub use instance::replication_trend::{FullSyncRequest, ReplicationCounts, Replic
 pub use instance::server_release::{AtomicMigrationProtocol, ServerRelease};
 pub use instance::setup::{InstanceSetup, InstanceSetups, LoginFault, ReplicationLogin, SetupFault};
 pub use instance::sighting::{
-    FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, PROMPT_CLOSE_MS, ReplicaLine, RequestCounts,
-    Role, Sighting, Verdict, VoteKey,
+    FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting,
+    Verdict, VoteKey,
 };
 pub use instance::sightings::{ReplyJob, Sightings, sightings_of};
 pub use instance::start::{StartReport, StartRole};

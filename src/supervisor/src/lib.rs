@@ -105,7 +105,7 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
     }
     config.redis.check_acl_file(config.password.initial.is_some())?;
     // All requests share one connection, which still works while DNS does not.
-    let nodes = Mutex::new(Nodes::new(config, clock));
+    let nodes = Mutex::new(Nodes::new(config));
     let (me, role) = tokio::select! {
         () = signals.stop() => return Ok(0),
         found = startup::find_role(config, &nodes, &health, clock) => found,

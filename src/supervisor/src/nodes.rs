@@ -8,7 +8,6 @@ use cfgserver_client::ask::{NodeClient, NodeResult, parse_document, request};
 use cfgserver_client::login::error_text;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::{Fields, Info, list};
-use cfgserver_io::clock::Clock;
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{HostPort, StartReport, StartRole};
@@ -33,7 +32,6 @@ const RESUBSCRIBE_MS: u64 = 250;
 
 pub(crate) struct Nodes<'a> {
     config: &'a RunConfig,
-    clock: Clock,
     connection: Option<NodeClient>,
     /// The number of connection attempts, which selects the next address.
     attempts: usize,
@@ -50,10 +48,9 @@ pub(crate) struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub(crate) fn new(config: &'a RunConfig, clock: Clock) -> Self {
+    pub(crate) fn new(config: &'a RunConfig) -> Self {
         Self {
             config,
-            clock,
             connection: None,
             attempts: 0,
             redirect: None,
@@ -103,12 +100,10 @@ impl<'a> Nodes<'a> {
         self.are_down = false;
         // Allow one extra attempt, because the first may fail on a cached connection that has been closed.
         for _ in 0..=self.config.nodes.addresses.len() {
-            let asked_at = self.clock.now();
             match self.ask_one().await {
                 Ok(group) => return Ok(group),
                 Err(fault) => {
-                    let is_refused = is_refusal(&fault, self.clock.now().since(asked_at));
-                    refusals = if is_refused { refusals + 1 } else { 0 };
+                    refusals = if is_refusal(&fault) { refusals + 1 } else { 0 };
                     faults.push(format!("{fault:#}"));
                 }
             }

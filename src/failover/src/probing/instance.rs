@@ -16,7 +16,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
 use cfgserver_model::{
     Address, AofState, DataDir, DurationMs, Event, Group, GroupConfig, GroupMode, InfoLayouts, InstanceInfo, Instant,
-    LinkState, PROMPT_CLOSE_MS, Role, Sighting, Verdict,
+    LinkState, Role, Sighting, Verdict,
 };
 use cfgserver_state::foreign_sentinels::SentinelHello;
 
@@ -37,6 +37,9 @@ const CONNECT_MS: (DurationMs, DurationMs) = (100, 2_000);
 const SECOND_RENEW_MS: DurationMs = 2_000;
 /// Backoff after a rejected password. More attempts would only fill the instance's log.
 const AUTH_PAUSE_MS: DurationMs = 1_000;
+/// The proxy of a service mesh closes a connection within this time if the port behind it is closed, and only after its own connect
+/// timeout, a second or more, if the host is unreachable.
+const PROMPT_CLOSE_MS: DurationMs = 500;
 /// Maximum number of pending INFO requests: the periodic one, and one requested meanwhile.
 const INFOS_MAX: u8 = 2;
 

@@ -13,10 +13,6 @@ use crate::{
     Timestamp, WriteMinimum, WriteRefusal,
 };
 
-/// The proxy of a service mesh accepts every connection. It closes one within this time if the port behind it is closed, and only after
-/// its own connect timeout, a second or more, if the host is unreachable.
-pub const PROMPT_CLOSE_MS: DurationMs = 500;
-
 /// The verdict of one node about an instance (Sentinel's SDOWN).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Verdict {
