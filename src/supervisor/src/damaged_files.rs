@@ -15,8 +15,11 @@ use crate::startup::Role;
 use crate::supervision::{RedisExit, Supervision};
 
 const FOLDER_PREFIX: &str = "damaged-";
-/// Marks a folder until the replica has resynced. One that cannot load its primary's data either would otherwise fill its disk.
+/// Marks a folder until the replica has resynced.
 const PENDING_FILE: &str = "resync-pending";
+/// Takes the files of a start that has failed since, in place of earlier such files. A replica that cannot load its primary's data either
+/// would otherwise fill its disk.
+const LATER_FOLDER: &str = "later";
 
 /// Runs Redis once more, without its files; `None` if it has none, or they must stay.
 pub(crate) async fn start_without(
@@ -25,11 +28,6 @@ pub(crate) async fn start_without(
 ) -> anyhow::Result<Option<RedisExit>> {
     let redis = &supervision.config.redis;
     if data_files(redis).is_empty() {
-        return Ok(None);
-    }
-    if let Some(mark) = pending_marks(redis).first() {
-        let folder = mark.parent().unwrap_or(mark).display();
-        warn!(target: LOG, %folder, "the data files stay in place: earlier ones were moved aside, and this replica has not resynced since");
         return Ok(None);
     }
     if let Err(reason) = check_primary(supervision, role).await {
@@ -56,7 +54,7 @@ pub(crate) async fn start_without(
     exit.map(Some)
 }
 
-/// Records that the replica is in sync, so that its files may be moved aside after another accident.
+/// Records that the replica is in sync, so that the files of another accident get a folder of their own.
 pub(crate) fn note_resync(redis: &RedisCommand) {
     for mark in pending_marks(redis) {
         if let Err(error) = fs::remove_file(&mark) {
@@ -114,14 +112,23 @@ struct FilesAside {
 impl FilesAside {
     /// Moves the files into a new folder, with the same layout. Moves none if one cannot be moved.
     fn take(redis: &RedisCommand, now: Timestamp) -> io::Result<Self> {
-        let folder = redis.dir().join(format!("{FOLDER_PREFIX}{}", now.0));
+        let pending = pending_marks(redis).pop();
+        let folder = match &pending {
+            Some(mark) => mark.with_file_name(LATER_FOLDER),
+            None => redis.dir().join(format!("{FOLDER_PREFIX}{}", now.0)),
+        };
         let mut moves = Vec::new();
         for file in data_files(redis) {
             let kept = folder.join(file.strip_prefix(redis.dir()).map_err(io::Error::other)?);
             moves.push((file, kept));
         }
+        if pending.is_some() && folder.exists() {
+            fs::remove_dir_all(&folder)?;
+        }
         fs::create_dir(&folder)?;
-        fs::write(folder.join(PENDING_FILE), "")?;
+        if pending.is_none() {
+            fs::write(folder.join(PENDING_FILE), "")?;
+        }
         let mut aside = Self {
             folder,
             moves: Vec::new(),

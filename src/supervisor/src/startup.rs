@@ -4,7 +4,7 @@
 mod earlier_nodes;
 mod missing_group;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use cfgserver_io::clock::Clock;
 use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, StartReport, StartRole};
 use tokio::sync::{Mutex, MutexGuard};
@@ -132,6 +132,11 @@ impl Startup<'_, '_> {
     async fn inspect(&self, member: &Member) -> anyhow::Result<Option<InstanceInfo>> {
         match Instance::at(self.config, member.place()).info().await {
             Err(fault) if is_auth_error(&fault) && member.is_up() => {
+                ensure!(
+                    self.config.password.initial.is_some(),
+                    "the instance at {} demands a password, and this instance has none. To turn passwords off, restart all instances together",
+                    member.address
+                );
                 bail!(
                     "the instance at {} rejects this instance's password. It accepts a new one once its own password file has that, or after \
                      its restart: {fault}",

@@ -45,17 +45,19 @@ fn a_replica_moves_damaged_files_aside_and_resyncs() {
     };
     assert!(!entries(aside.join("appendonlydir")).is_empty());
 
-    // Another accident is repaired too, unless the replica has not resynced since the first.
+    // Another accident gets a folder of its own only if the replica has resynced since the first.
     let mark = aside.join("resync-pending");
-    wait_until("the resync is recorded", SOON, || !mark.exists());
-    damage(&mut pods, 1);
-    fs::write(&mark, "").unwrap();
-    pods.start(1);
-    assert_eq!((pods.exit_code(1), folders_aside(&pods, 1).len()), (Some(1), 1));
-    fs::remove_file(&mark).unwrap();
-    pods.start(1);
-    pods.wait_ready();
-    assert_eq!(folders_aside(&pods, 1).len(), 2);
+    for (is_pending, folders) in [(true, 1), (true, 1), (false, 2)] {
+        wait_until("the resync is recorded", SOON, || !mark.exists());
+        damage(&mut pods, 1);
+        if is_pending {
+            fs::write(&mark, "").unwrap();
+        }
+        pods.start(1);
+        pods.wait_ready();
+        assert_eq!(folders_aside(&pods, 1).len(), folders);
+    }
+    assert!(aside.join("appendonlydir").exists() && aside.join("later/appendonlydir").exists());
 }
 
 #[test]
