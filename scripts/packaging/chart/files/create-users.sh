@@ -1,7 +1,7 @@
 #!/bin/sh
 # Creates the users for applications and Prometheus on the nodes. Their rules are those of docs/security/authentication.md.
 # The arguments are the options with which redis-cli reaches the nodes. AUTH_DIR has the keys of the Secret as files.
-# CHOSEN_PASSWORDS has a line for each key that the operator has set, rather than the chart.
+# CHOSEN_PASSWORDS has a line for each key that the operator has set in the values.
 set -eu
 cd "$AUTH_DIR"
 
@@ -22,29 +22,30 @@ has_line() {
 }
 
 # update USER FILE RULES OPTION...: creates the user. One that exists keeps its rules, its passwords, and whether it is enabled. It gets
-# the file's password too if the operator has chosen that, or if the Secret had another at the last run. A disabled user without
-# permissions remembers that one, because "helm template" cannot.
+# the file's password too if the Secret had another at the last run. A disabled user without permissions remembers that one, because
+# "helm template" cannot. At the first run, only a password from the values counts as new.
 update() {
   user=$1 file=$2 rules=$3 record=cfgserver-chart-$1
   shift 3
   digest=$(printf %s "$(cat "$file")" | sha256sum) && digest=${digest%% *}
   users=$(nodes "$@" ACL USERS) && reply=$users && has_line default "$users" || return 1
   last=$digest
+  ! has_line "$file" "${CHOSEN_PASSWORDS:-}" || last=""
   if has_line "$record" "$users"; then
     last=$(nodes "$@" ACL GETUSER "$record") && reply=$last && has_line passwords "$last" || return 1
   fi
   if ! has_line "$user" "$users"; then
     rules="on $rules #$digest" outcome="created the user $user"
-  elif has_line "$file" "${CHOSEN_PASSWORDS:-}" || ! has_line "$digest" "$last"; then
+  elif ! has_line "$digest" "$last"; then
     rules="#$digest" outcome="the user $user exists, and accepts $file too"
   else
     rules="" outcome="the user $user exists, and stays as it is"
   fi
   if [ -n "$rules" ]; then
     # shellcheck disable=SC2086 # each rule is a word
-    reply=$(nodes "$@" ACL SETUSER "$user" $rules) && [ "$reply" = OK ] || return 1
+    reply=$(nodes "$@" ACL SETUSER "$user" $rules) && has_line OK "$reply" || return 1
   fi
-  reply=$(nodes "$@" ACL SETUSER "$record" reset "#$digest") && [ "$reply" = OK ]
+  reply=$(nodes "$@" ACL SETUSER "$record" reset "#$digest") && has_line OK "$reply"
 }
 
 # create USER FILE RULES OPTION...: repeats the update until the nodes take it.

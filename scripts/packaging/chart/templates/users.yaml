@@ -22,7 +22,7 @@ template:
           - {name: APP_USER, value: {{ $root.Values.auth.appUser | default "app" | quote }}}
           {{- $chosen := list }}
           {{- range $key, $value := dict "app-password" $root.Values.auth.appPassword "exporter-password" $root.Values.auth.exporterPassword }}
-            {{- if or $value $root.Values.auth.existingSecret }}{{ $chosen = append $chosen $key }}{{ end }}
+            {{- if $value }}{{ $chosen = append $chosen $key }}{{ end }}
           {{- end }}
           - {name: CHOSEN_PASSWORDS, value: {{ join "\n" $chosen | quote }}}
           {{- if (($root.Values.metrics).serviceMonitor).enabled }}

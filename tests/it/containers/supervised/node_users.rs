@@ -114,4 +114,7 @@ fn the_job_changes_an_existing_user_only_for_a_new_password_in_the_secret() {
     assert!(pods.node.call(&["ACL", "SETUSER", "other", "on", ">own"]).is_ok());
     run_job("other", "chosen", "app-password");
     assert!(logs_in(&pods, "other", "chosen"));
+    assert!(pods.node.call(&["ACL", "SETUSER", "other", "<chosen"]).is_ok());
+    run_job("other", "chosen", "app-password");
+    assert!(!logs_in(&pods, "other", "chosen"), "it stays revoked");
 }
