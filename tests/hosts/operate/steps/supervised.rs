@@ -165,6 +165,8 @@ pub(super) fn new_password(run: &mut Run) {
                 ));
             }
         }
+    } else {
+        run.with_old_password.push(group);
     }
     // The fleet file names the same password file.
     run.todo.apply(&[]);
