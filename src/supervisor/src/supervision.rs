@@ -17,6 +17,7 @@ use crate::startup::Role;
 use crate::upkeep::Upkeep;
 use crate::{LOG, RunConfig, handover, monitor};
 
+/// Redis refuses to stop while it writes its first append-only file, as after a full resync, and does not try again.
 const TERMINATE_AGAIN: Duration = Duration::from_secs(5);
 
 pub(crate) struct Supervision<'a, 'shared> {
@@ -59,7 +60,6 @@ impl Supervision<'_, '_> {
             settings.restore();
             loop {
                 process::terminate(pid);
-                // Redis refuses to stop while it writes its first append-only file, as after a full resync, and does not try again.
                 _ = tokio::time::timeout(TERMINATE_AGAIN, signals.forward_until_stop(pid)).await;
             }
         };
@@ -73,9 +73,13 @@ impl Supervision<'_, '_> {
             Ok(status) => status,
             Err(fault) => {
                 health.set_stopping();
-                process::terminate(pid);
-                redis.child.wait().await?;
-                return Err(fault);
+                loop {
+                    process::terminate(pid);
+                    if let Ok(status) = tokio::time::timeout(TERMINATE_AGAIN, redis.child.wait()).await {
+                        status?;
+                        return Err(fault);
+                    }
+                }
             }
         };
         let was_killed = status.signal() == Some(Signal::KILL.as_raw());

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use cfgserver_test_support::certificates::Authority;
-use cfgserver_test_support::{FAILOVER, Value, wait_until};
+use cfgserver_test_support::{Client, FAILOVER, SOON, Value, wait_until};
 
 use super::pods::{NODE_PASSWORD, Pods};
 
@@ -47,6 +47,32 @@ fn changed_password_files_roll_out_twice_and_the_old_password_ends() {
         (0..2).for_each(|pod| assert!(pods.direct(pod).call(&["AUTH", &old]).is_error()));
     }
     assert_eq!(pods.forwarded(0).call(&["GET", "born"]).text(), "yes");
+}
+
+#[test]
+fn a_rolling_restart_turns_passwords_on() {
+    let Some(mut pods) = Pods::prepare(2) else { return };
+    let password = std::mem::take(&mut pods.password);
+    (0..2).for_each(|pod| pods.start(pod));
+    pods.wait_ready();
+    let call = |pods: &Pods, words: &[&str]| Client::reach(pods.address(0), SOON).unwrap().call(words);
+    assert!(call(&pods, &["SET", "born", "yes"]).is_ok());
+    pods.password = password;
+    for pod in [1, 0] {
+        pods.stop(pod);
+        if pod == 0 {
+            // The failover has made Redis save a default user without a password.
+            pods.start(pod);
+            assert_eq!(pods.exit_code(pod), Some(1));
+            assert!(pods.log(pod).contains("accepts clients without a password"));
+        }
+        // As in the chart, where the file is read-only.
+        fs::write(pods.folder(pod).join("redis.conf"), "").unwrap();
+        pods.start(pod);
+        pods.wait_ready();
+    }
+    assert_eq!(pods.forwarded(0).call(&["GET", "born"]).text(), "yes");
+    assert!(call(&pods, &["GET", "born"]).is_error());
 }
 
 #[test]

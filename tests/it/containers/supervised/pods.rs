@@ -183,9 +183,10 @@ impl Pods {
             ("--http-listen", format!("{ip}:{http}")),
         ];
         let mut command = without_settings(&self.program);
-        command
-            .env("CFGSERVER_NODES_PASSWORD", NODE_PASSWORD)
-            .env("CFGSERVER_RUN_AUTH_PASS", &self.password);
+        command.env("CFGSERVER_NODES_PASSWORD", NODE_PASSWORD);
+        if !self.password.is_empty() {
+            command.env("CFGSERVER_RUN_AUTH_PASS", &self.password);
+        }
         command
             .current_dir(self.folder(pod))
             .args(["run", "shop"])
