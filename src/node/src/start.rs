@@ -145,8 +145,9 @@ impl Node {
         let needs_password = first_setup.awaits_user();
         let ready = status.ready && !needs_password;
         board.set_status(NodeStatus { ready, ..status });
-        let setting = first_setup.run(board.clone(), handle.clone());
-        let adding = PasswordFiles::of(config).run(board.clone(), handle.clone(), clock);
+        // Boxed, because each wrapper of these large futures would copy them on the stack.
+        let setting = Box::pin(first_setup.run(board.clone(), handle.clone()));
+        let adding = Box::pin(PasswordFiles::of(config).run(board.clone(), handle.clone(), clock));
         // In this order: any user makes the cluster count as set up.
         let setting = async move {
             setting.await;
