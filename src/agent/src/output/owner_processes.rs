@@ -79,3 +79,31 @@ impl OwnerProcesses {
         !others.any(|process| user_of(process).is_some_and(|user| users.contains(&user)))
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+    use std::time::Duration;
+
+    use cfgserver_io::net;
+
+    use super::*;
+    use crate::output::tcp_table::connections_to;
+
+    /// The agent's cost should not grow with the proxy's clients. But if other processes have the proxy's user, as the test runner has
+    /// here, only the proxy's descriptors show whose a connection is. Those of the others may be unreadable, even for root.
+    #[tokio::test]
+    async fn expected_failure_every_descriptor_of_a_proxy_that_shares_its_user_is_read() {
+        let (client, _peer) = UnixStream::pair().unwrap();
+        let listener = net::listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let to = listener.local_addr().unwrap();
+        let _connection = net::connect(&to.to_string(), Duration::from_secs(5)).await.unwrap();
+        let mut found = connections_to(&BTreeSet::from([Address::new(to.ip(), to.port()).unwrap()]), None);
+        let proxy = OwnerProcesses::from(vec![std::process::id()]);
+        proxy.retain_own(&mut found);
+        assert_eq!(found.len(), 1);
+        let inode = rustix::fs::fstat(&client).unwrap().st_ino;
+        assert!(lock(&proxy.known).own.contains(&inode), "this no longer fails");
+    }
+}
