@@ -8,6 +8,7 @@ use std::sync::Arc;
 use cfgserver_model::{Address, InstanceInfo, NodeId};
 use cfgserver_test_support::chance::Chance;
 
+use crate::digest::Digest;
 use crate::event::{Event, Reached};
 use crate::fact::Fact;
 use crate::log::Log;
@@ -33,6 +34,8 @@ pub(crate) struct Core {
     pub(crate) story: Story,
     /// What happened since the invariants looked last.
     pub(crate) facts: Vec<Fact>,
+    /// Of all committed entries and orders, with their times.
+    pub(crate) decisions: Digest,
     next_serial: u64,
     /// When the network, or a node, changed last.
     pub(crate) changed_at: u64,
@@ -58,6 +61,7 @@ impl Core {
             coverage: Coverage::default(),
             story,
             facts: Vec::new(),
+            decisions: Digest::default(),
             next_serial: 0,
             changed_at: START,
             held: Vec::new(),
@@ -104,6 +108,12 @@ impl Core {
     }
 
     pub(crate) fn fact(&mut self, fact: Fact) {
+        match &fact {
+            Fact::Committed { command, .. } => self.decisions.add((self.now, command)),
+            Fact::OrderSent { address, order, .. } => self.decisions.add((self.now, address, order)),
+            Fact::VisitSent { order, .. } => self.decisions.add((self.now, order)),
+            _ => {}
+        }
         self.facts.push(fact);
     }
 

@@ -6,6 +6,7 @@
 mod clients;
 mod confirmed_writes;
 mod core;
+mod digest;
 mod event;
 mod fact;
 mod faults;

@@ -1,4 +1,4 @@
-//! Does the net catch fish? Each known defect is switched on, and seeds are run until one finds it. A seed that fails
+//! Does the net catch fish? Each mutation is switched on, and seeds are run until one finds it. A seed that fails
 //! without the defect as well proves nothing and is passed over.
 
 use std::process::ExitCode;

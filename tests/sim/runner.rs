@@ -63,7 +63,7 @@ pub(crate) struct Run {
     pub(crate) coverage: Coverage,
     /// The event log; empty unless the run was given a story that is kept.
     pub(crate) story: Vec<String>,
-    /// Values that depend on the whole run, but not on whether its story is kept.
+    /// Values that depend on the whole run, but not on whether its story is kept. `--digest` prints the first.
     pub(crate) fingerprint: Vec<u64>,
 }
 

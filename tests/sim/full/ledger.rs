@@ -7,6 +7,7 @@ use cfgserver_model::{Event, NodeId, Term};
 use cfgserver_raft::consensus::{AppliedEntry, ApplySink};
 use cfgserver_state::{Entry, State};
 
+use crate::digest::Digest;
 use crate::fact::Fact;
 
 /// All that was committed. Clones are the same one.
@@ -72,8 +73,11 @@ impl Ledger {
     /// A digest of all states, to compare runs.
     pub(crate) fn digest(&self) -> u64 {
         let inner = self.inner();
-        let digests = inner.places.iter().map(|place| place.digest ^ place.term);
-        digests.fold(0, |all, digest| mix(all, &digest.to_be_bytes()))
+        let mut all = Digest::default();
+        for place in &inner.places {
+            all.add((place.term, place.digest));
+        }
+        all.0
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -160,17 +164,12 @@ impl Inner {
     }
 }
 
-/// A digest of a state, byte for byte (FNV).
+/// A digest of a state, byte for byte.
 fn digest(state: &State) -> u64 {
-    state.all_records().iter().fold(0xcbf2_9ce4_8422_2325, |all, record| {
-        let all = mix(all, &record.key);
-        mix(all, record.value.as_deref().unwrap_or_default())
-    })
-}
-
-pub(crate) fn mix(mut all: u64, bytes: &[u8]) -> u64 {
-    for byte in bytes {
-        all = (all ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    let mut digest = Digest::default();
+    for record in state.all_records() {
+        digest.add_bytes(&record.key);
+        digest.add_bytes(record.value.as_deref().unwrap_or_default());
     }
-    all
+    digest.0
 }

@@ -43,6 +43,8 @@ struct Options {
     keep_going: bool,
     #[arg(long)]
     twice: bool,
+    #[arg(long, conflicts_with_all = ["seed", "history"])]
+    digest: bool,
     #[cfg(feature = "mutations")]
     #[command(flatten)]
     mutations: crate::mutations::Options,
@@ -152,9 +154,16 @@ fn sweep(simulator: &Simulator, options: &Options) -> Result<(), String> {
         None => Sweep::fixed(simulator),
     };
     sweep.timeout = options.seconds.map_or(Duration::MAX, Duration::from_secs);
-    sweep.keep_going = options.keep_going;
+    sweep.keep_going = options.keep_going || options.digest;
+    sweep.keeps_digests = options.digest;
     sweep.checks_determinism = options.twice;
     let report = sweep.run();
+    if options.digest {
+        for (seed, digest) in &report.digests {
+            println!("{} {seed} {digest:016x}", simulator.name);
+        }
+        return sweep.judge(&report);
+    }
     println!("{:>8} situation", "seeds");
     for (situation, (seeds, example)) in &report.reached {
         println!("{seeds:>8} {situation} (seed {example})");

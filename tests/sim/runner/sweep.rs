@@ -26,12 +26,15 @@ pub(super) struct Sweep<'a> {
     pub(super) timeout: Duration,
     pub(super) keep_going: bool,
     pub(super) checks_determinism: bool,
+    pub(super) keeps_digests: bool,
 }
 
 pub(super) struct Report {
     pub(super) seeds_run: u64,
     /// For each situation, the number of seeds that reached it, and one of them.
     pub(super) reached: BTreeMap<&'static str, (u64, u64)>,
+    /// The digest of each seed, if the sweep keeps them.
+    pub(super) digests: BTreeMap<u64, u64>,
     failures: Vec<(u64, String)>,
     progress: Progress,
 }
@@ -66,6 +69,7 @@ impl<'a> Sweep<'a> {
             timeout: Duration::MAX,
             keep_going: false,
             checks_determinism: false,
+            keeps_digests: false,
         }
     }
 
@@ -74,6 +78,7 @@ impl<'a> Sweep<'a> {
         let report = Mutex::new(Report {
             seeds_run: 0,
             reached: BTreeMap::new(),
+            digests: BTreeMap::new(),
             failures: Vec::new(),
             progress: Progress::start(),
         });
@@ -88,7 +93,11 @@ impl<'a> Sweep<'a> {
                 let work = || {
                     while let Some(seed) = next() {
                         let run = self.run_seed(seed);
-                        report.lock().unwrap().add(seed, run);
+                        let mut report = report.lock().unwrap();
+                        if self.keeps_digests {
+                            report.digests.insert(seed, run.fingerprint[0]);
+                        }
+                        report.add(seed, run);
                     }
                 };
                 super::simulation_thread().spawn_scoped(scope, work).unwrap();
