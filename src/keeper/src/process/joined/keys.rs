@@ -229,22 +229,15 @@ impl KeyScanner<'_> {
         keys: &[Bytes],
         is_for_absent: bool,
     ) -> Result<(), RelayStopReason> {
-        let is_replaced = |[own, others]: [&Bytes; 2]| {
-            let may_differ = own != others || others.starts_with(OPAQUE);
-            may_differ && !others.is_empty() && (own.is_empty() || !is_for_absent)
-        };
-        let mut suspects = Vec::new();
-        for keys in keys.chunks(HURRIED_KEYS) {
-            suspects.extend(by_digests(both, keys, is_replaced).await?);
-        }
-        if !suspects.is_empty() {
-            // A key also differs while a write to it is on its way.
-            let lag_ms = lock(&self.shared.relay).lag_ms();
-            tokio::time::sleep(Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE)).await;
-        }
-        for keys in suspects.chunks(HURRIED_KEYS) {
+        let mut overwritten = Overwritten { both, is_for_absent };
+        let lag_ms = lock(&self.shared.relay).lag_ms();
+        let arrival = Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE);
+        for keys in differing_twice(&mut overwritten, keys, arrival)
+            .await?
+            .chunks(HURRIED_KEYS)
+        {
             let mut commands = Vec::new();
-            for keys in by_digests(both, keys, is_replaced).await?.chunks(COMPARED_KEYS) {
+            for keys in keys.chunks(COMPARED_KEYS) {
                 let requests = keys
                     .iter()
                     .flat_map(|key| ["DUMP", "PEXPIRETIME"].map(|name| vec![arg(name), key.clone()]));
@@ -359,6 +352,48 @@ impl KeyScanner<'_> {
     }
 }
 
+/// A comparison of the two sides.
+trait Comparison {
+    /// Returns the keys that differ now.
+    async fn differing(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason>;
+}
+
+/// Finds the follower's values that an initial sync would overwrite.
+struct Overwritten<'a> {
+    both: &'a mut PrimaryPair,
+    /// Only keys that the decider lacks count.
+    is_for_absent: bool,
+}
+
+impl Comparison for Overwritten<'_> {
+    async fn differing(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
+        let is_replaced = |[own, others]: [&Bytes; 2]| {
+            let may_differ = own != others || others.starts_with(OPAQUE);
+            may_differ && !others.is_empty() && (own.is_empty() || !self.is_for_absent)
+        };
+        by_digests(self.both, keys, is_replaced).await
+    }
+}
+
+/// Returns the keys that differ now, and again after `arrival`. A key also differs while a write to it is on its way.
+async fn differing_twice(
+    comparison: &mut impl Comparison,
+    keys: &[Bytes],
+    arrival: Duration,
+) -> Result<Vec<Bytes>, RelayStopReason> {
+    let (mut suspects, mut differing) = (Vec::new(), Vec::new());
+    for keys in keys.chunks(HURRIED_KEYS) {
+        suspects.extend(comparison.differing(keys).await?);
+    }
+    if !suspects.is_empty() {
+        tokio::time::sleep(arrival).await;
+    }
+    for keys in suspects.chunks(HURRIED_KEYS) {
+        differing.extend(comparison.differing(keys).await?);
+    }
+    Ok(differing)
+}
+
 /// Returns the keys for which `counts` accepts the digests from the decider and the follower. An
 /// absent key has an empty digest.
 async fn by_digests(
@@ -390,4 +425,30 @@ async fn digests(primary: &mut PrimaryConnection, keys: &[Bytes]) -> Result<Vec<
         }
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One key differs for good, and one only in the first comparison.
+    struct WriteInFlight {
+        has_arrived: bool,
+    }
+
+    impl Comparison for WriteInFlight {
+        async fn differing(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
+            let has_arrived = std::mem::replace(&mut self.has_arrived, true);
+            let differs = |key: &&Bytes| *key == "overwritten" || *key == "in flight" && !has_arrived;
+            Ok(keys.iter().filter(differs).cloned().collect())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_key_that_differs_only_until_its_write_arrives_is_not_saved() {
+        let mut sides = WriteInFlight { has_arrived: false };
+        let keys = ["equal", "in flight", "overwritten"].map(Bytes::from);
+        let differing = differing_twice(&mut sides, &keys, Duration::ZERO).await;
+        assert_eq!(differing.ok(), Some(vec![Bytes::from("overwritten")]));
+    }
 }

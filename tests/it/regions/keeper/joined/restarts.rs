@@ -316,6 +316,56 @@ fn a_stranded_write_that_loses_to_a_newer_one_is_saved_under_its_own_group() {
     }
 }
 
+/// The client that wrote the newer value could not read the older one, so a read-modify-write has lost it, as in any conflict.
+#[test]
+fn a_write_that_is_sent_back_after_its_key_was_written_again_is_saved() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    regions.call(BJ, &["SAVE"]);
+    regions.call(BJ, &["MSET", "cart", "a book", "untouched", "a pen"]);
+    regions.wait_equal();
+    regions.cut();
+    regions.instances[BJ][0].kill();
+    regions.instances[BJ][0].restart();
+    wait_until("it has loaded", SOON, || {
+        regions.call(BJ, &["SET", "cart", "a film"]).is_ok()
+    });
+    regions.mend();
+    let file = wait_for("it is listed", FAILOVER, || {
+        regions.row()["lost"][0]["file"].as_str().map(str::to_owned)
+    });
+    regions.wait_equal();
+    assert_eq!(
+        ["cart", "untouched"].map(|key| regions.get(BJ, key)),
+        ["a film", "a pen"]
+    );
+    let saved = std::fs::read_to_string(file).unwrap();
+    assert!(saved.contains("a book") && !saved.contains("a pen"), "{saved}");
+}
+
+/// `lost` should list nothing when every write has come back. But the nodes report what one group has lost, at the moment of the
+/// restart, and the relay cannot tell them that no write was missing from both the other region and the keepers.
+#[test]
+fn expected_failure_a_restart_is_listed_as_an_unknown_loss_although_all_writes_come_back() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    regions.call(BJ, &["SET", "cart", "a book"]);
+    regions.wait_equal();
+    holds_for("the node sees the key", Duration::from_secs(3), || {
+        regions.get(BJ, "cart") == "a book"
+    });
+    regions.instances[BJ][0].kill();
+    regions.instances[BJ][0].restart_empty();
+    wait_until("it is back", FAILOVER, || regions.get(BJ, "cart") == "a book");
+    wait_until("a loss is listed; if not, this no longer fails", FAILOVER, || {
+        regions.run(&["lost"]).1.contains("what was lost is unknown")
+    });
+}
+
 #[test]
 #[ignore = "scripts/test --all"]
 fn writes_that_are_too_large_to_deliver_after_a_power_cut_are_counted_and_saved() {
