@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use cfgserver_client::tls::TlsOptions;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
-use cfgserver_model::{CollectMap, DurationMs, GroupName, HostPort, text};
+use cfgserver_model::{DurationMs, GroupName, HostPort, text};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -314,7 +314,7 @@ impl ConfigFile {
             log_level: self.log_level,
             log_format: self.log_format,
             proxy: self.proxy.map(|proxy| proxy.checked(base)).transpose()?,
-            groups: names.map(|(server, group)| (server, group.into())).collect_map(),
+            groups: names.map(|(server, group)| (server, group.into())).collect(),
             pools: self.pools.unwrap_or_default().checked()?,
             hook,
             pace: self.pace.checked()?,

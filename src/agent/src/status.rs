@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use cfgserver_model::text::{count_with_verb, format_duration};
-use cfgserver_model::{CollectMap, Revision, Timestamp};
+use cfgserver_model::{Revision, Timestamp};
 use cfgserver_state::proxies::UnroutedReason;
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +79,7 @@ pub fn groups(
         };
         (name.clone(), status)
     };
-    names.iter().map(group).collect_map()
+    names.iter().map(group).collect()
 }
 
 impl AgentStatus {

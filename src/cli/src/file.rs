@@ -7,7 +7,6 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use cfgserver_io::secret::Secret;
-use cfgserver_model::OrderBy;
 use cfgserver_model::text;
 use cfgserver_node::ServeConfig;
 use toml::de::{DeTable, DeValue};
@@ -52,7 +51,7 @@ pub(super) fn read_entries(
         refuse(line, fault)
     })?;
     let mut entries: Vec<_> = table.into_inner().into_iter().collect();
-    entries.order_by_key(|(key, _)| key.span().start);
+    entries.sort_by_key(|(key, _)| key.span().start);
     let mut given = Vec::new();
     for (key, value) in entries {
         let refuse = |fault| refuse(line_of(key.span().start), fault);

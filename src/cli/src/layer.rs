@@ -14,7 +14,7 @@ use cfgserver_failover::detection::Probing;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
 use cfgserver_io::tls::AuthClients;
 use cfgserver_model::access::PasswordHash;
-use cfgserver_model::{CollectMap, HostPort, InitialDefaults, Networks};
+use cfgserver_model::{HostPort, InitialDefaults, Networks};
 use cfgserver_node::{ReadPolicy, RunScripts};
 use cfgserver_raft::peers::RoundTrip;
 use clap::{Arg, Args, Command, FromArgMatches, ValueEnum, ValueHint};
@@ -216,10 +216,8 @@ impl Layer {
     /// An empty variable counts as not set. Unknown variables with our prefix are ignored, because Kubernetes sets some for a
     /// service called cfgserver.
     pub fn from_environment(environment: impl IntoIterator<Item = (OsString, OsString)>) -> anyhow::Result<Self> {
-        let set: BTreeMap<OsString, OsString> = environment
-            .into_iter()
-            .filter(|(_, value)| !value.is_empty())
-            .collect_map();
+        let set: BTreeMap<OsString, OsString> =
+            environment.into_iter().filter(|(_, value)| !value.is_empty()).collect();
         let mut layer = Self::default();
         for option in Self::names().iter().map(String::as_str).chain(["config"]) {
             let variable = format!("{ENVIRONMENT_PREFIX}{}", option.to_ascii_uppercase().replace('-', "_"));

@@ -10,7 +10,6 @@ use cfgserver_client::ask::{EXIT_OK, block_on};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_model::Address;
-use cfgserver_model::OrderBy;
 use cfgserver_model::pools::Topology;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::proxies::{Fork, NETEASE_CANNOT_SPLIT};
@@ -117,7 +116,7 @@ fn instances(given: &[Address], place: usize, groups: usize) -> Vec<String> {
         return vec!["\"ADDRESS\"".to_owned(); PLACEHOLDER_INSTANCES];
     }
     let mut by_host = given.to_vec();
-    by_host.order_by_key(|address| given.iter().position(|first| first.ip == address.ip));
+    by_host.sort_by_key(|address| given.iter().position(|first| first.ip == address.ip));
     let own = by_host.iter().skip(place).step_by(groups);
     own.map(|address| format!("\"{address}\"")).collect()
 }

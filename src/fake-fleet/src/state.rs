@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, CollectMap, DurationMs, Instant};
+use cfgserver_model::{Address, DurationMs, Instant};
 
 use crate::layout::FakeFleetLayout;
 
@@ -81,7 +81,7 @@ impl FleetState {
         }
         let indices = instances.iter().enumerate().map(|(index, one)| (one.address, index));
         Self {
-            indices: indices.collect_map(),
+            indices: indices.collect(),
             layout,
             instances,
             new_id,

@@ -21,7 +21,7 @@ mod target;
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{CollectMap, Group};
+use cfgserver_model::Group;
 use cfgserver_state::State;
 pub use engine::{RolloutEngine, RolloutStep, RolloutView, SettingsUpdateResult, may_change};
 pub use fleet_config::{ConfigSurvey, FleetConfig, SettingRow, SurveyedInstance, ValueRow};
@@ -37,5 +37,5 @@ pub type DesiredSettings = BTreeMap<String, String>;
 pub fn desired_settings(state: &State, group: &Group) -> DesiredSettings {
     let all = state.desired_redis_settings(group).into_iter();
     all.map(|(name, (value, _))| (name.to_owned(), value.to_owned()))
-        .collect_map()
+        .collect()
 }

@@ -44,7 +44,6 @@ mod ids;
 mod instance;
 mod net;
 mod node;
-mod ordering;
 mod password;
 mod planned_work;
 mod redis_cluster;
@@ -112,7 +111,6 @@ pub use node::order_authority::{ClusterTag, NODE_CHARS, OrderAuthority, OwnClust
 pub use node::protection::{NodeProtection, ProtectionWish};
 pub use node::warnings::NodeWarnings;
 pub use node::{Node, NodeRole};
-pub use ordering::{CollectMap, OrderBy};
 pub use password::Password;
 pub use planned_work::PlannedWorkMode;
 pub use redis_cluster::answers::{

@@ -25,8 +25,6 @@ use ketama::Point;
 pub use moved::{KeyFraction, moved_fraction};
 use serde::{Deserialize, Serialize};
 
-use crate::{CollectMap, OrderBy};
-
 /// BDRP takes the hash modulo this first.
 const SLOTS: u32 = 16_384;
 /// The default port of memcached: libmemcached leaves it out of the name of a server, and so does twemproxy.
@@ -158,7 +156,7 @@ impl Ring {
     /// Builds the ring for servers that may be parts of other servers.
     pub fn with_parts<'a>(rules: &RingConfig, servers: impl IntoIterator<Item = RingServer<'a>>) -> Self {
         let mut servers: Vec<(usize, RingServer<'_>)> = servers.into_iter().enumerate().collect();
-        servers.order_by_key(|(_, server)| (server.name.len(), server.name));
+        servers.sort_by_key(|(_, server)| (server.name.len(), server.name));
         let mut shared: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for whole in servers.iter().filter_map(|(_, server)| server.part_of) {
             shared.entry(whole).or_default();
@@ -172,7 +170,7 @@ impl Ring {
         let parts = servers
             .iter()
             .filter_map(|(place, server)| Some((*place, shared.remove(server.name)?)));
-        let parts = parts.collect_map();
+        let parts = parts.collect::<BTreeMap<_, _>>();
         let servers = servers
             .into_iter()
             .map(|(place, server)| (place, (server.name, server.weight)));

@@ -35,9 +35,9 @@ use cfgserver_maintenance::rollout::{RolloutView, SettingsCache, SettingsReport,
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use cfgserver_model::{
-    Address, ClockReading, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceSetups, Instant,
-    NodeWarnings, RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting,
-    Sightings, Verdict, sightings_of,
+    Address, ClockReading, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceSetups, Instant, NodeWarnings,
+    RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting, Sightings, Verdict,
+    sightings_of,
 };
 use cfgserver_protocol::NodeStatus;
 use cfgserver_redis_cluster::ObservedClusters;
@@ -226,7 +226,7 @@ impl Board {
         let from_here = sightings.range((group, Address::MIN)..);
         let ours = from_here.take_while(|((id, _), _)| *id == group);
         ours.map(|((_, address), sighting)| (*address, sighting.clone()))
-            .collect_map()
+            .collect()
     }
 
     /// Replaces the sighting of an instance. [`SightingChange::Significant`] marks the group dirty.

@@ -12,7 +12,6 @@ use cfgserver_io::net::TlsPolicy;
 use cfgserver_io::random;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::{Tls, TlsClient};
-use cfgserver_model::CollectMap;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSetting, RuntimeSettings};
 use cfgserver_protocol::NodeStatus;
 use cfgserver_raft::consensus::{self, ApplySink, NodeFailure, RaftBootstrap, RaftHandle, StartOptions, Tuning};
@@ -330,12 +329,9 @@ fn shown(listen: Option<SocketAddr>) -> String {
 fn formation(config: &ServeConfig) -> RaftBootstrap {
     match &config.bootstrap {
         BootstrapMode::SingleNode => RaftBootstrap::Alone,
-        BootstrapMode::Peers(peers) => RaftBootstrap::Peers(
-            peers
-                .iter()
-                .map(|(id, address)| (*id, address.to_string()))
-                .collect_map(),
-        ),
+        BootstrapMode::Peers(peers) => {
+            RaftBootstrap::Peers(peers.iter().map(|(id, address)| (*id, address.to_string())).collect())
+        }
         BootstrapMode::Join(seed) => RaftBootstrap::Join(seed.to_string()),
     }
 }

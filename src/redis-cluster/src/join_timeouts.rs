@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::text::format_duration;
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterNodeReport, CollectMap, DurationMs, Instant, RedisCluster, RedisClusterSnapshot,
+    Address, ClusterNodeId, ClusterNodeReport, DurationMs, Instant, RedisCluster, RedisClusterSnapshot,
 };
 
 /// Time to become known to all nodes, or to connect to the primary. Gossip may take a few node timeouts.
@@ -72,7 +72,7 @@ impl JoinTimeouts {
         let failed = self.failed.iter();
         picture.failed_joins = failed
             .map(|(address, (id, why, _))| (*address, (id.clone(), why.clone())))
-            .collect_map();
+            .collect();
     }
 }
 

@@ -8,7 +8,7 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, NodeReplacement, ObservedClusterNode, OrderBy,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, NodeReplacement, ObservedClusterNode,
     ReplaceAfter, Role, ShardNumber,
 };
 
@@ -88,7 +88,7 @@ fn begin(input: &ClusterInput<'_>) -> ClusterDecision {
         .filter(|(id, _)| input.replaced_in_ms(id) == Some(0));
     let due = due.filter_map(|(id, _)| Some((id, input.shard_to_fill(id)?)));
     let mut due: Vec<(&ClusterNodeId, ShardNumber)> = due.filter(|(_, shard)| !input.is_stuck(*shard)).collect();
-    due.order_by_key(|(_, shard)| picture.in_sync_replicas(*shard).count());
+    due.sort_by_key(|(_, shard)| picture.in_sync_replicas(*shard).count());
     let mut waits = None;
     for (old, shard) in due {
         match choose_spare(input, shard, old) {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, CollectMap, DurationMs, InstanceInfo, Instant,
-    RedisCluster, RedisClusterName, RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
+    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, DurationMs, InstanceInfo, Instant, RedisCluster,
+    RedisClusterName, RedisClusterSnapshot, RestartLoss, Role, Slots, StreamHistory,
 };
 
 use super::UnreachableReports;
@@ -155,9 +155,9 @@ impl ClusterSightings {
     ) -> BTreeMap<ClusterNodeId, DurationMs> {
         self.nodes.retain(|id, _| members.contains(id));
         let since = |id: &ClusterNodeId| (id.clone(), self.missing_since.get(id).copied().unwrap_or(now));
-        self.missing_since = members.iter().filter(|id| is_missing(id)).map(since).collect_map();
+        self.missing_since = members.iter().filter(|id| is_missing(id)).map(since).collect();
         let missing = self.missing_since.iter();
-        missing.map(|(id, since)| (id.clone(), now.since(*since))).collect_map()
+        missing.map(|(id, since)| (id.clone(), now.since(*since))).collect()
     }
 
     /// Adds to a snapshot how long nodes have disagreed, how long a slot has been open, and when an
@@ -228,6 +228,6 @@ impl ObservedClusters {
             let primaries = picture.primaries();
             primaries.filter_map(|(_, id, node)| Some((id.clone(), node.unreachable_ms()? + now.since(picture.at))))
         });
-        missing.collect_map()
+        missing.collect()
     }
 }

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterNodeReport, ClusterView, CollectMap, DurationMs, FailureFlag, Instant, KnownNode,
-    KnownNodes, NodeLine, NodeReachability, ObservedClusterNode, OrderBy, RedisCluster, RedisClusterSnapshot, Shard,
-    ShardNumber, Slots,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterView, DurationMs, FailureFlag, Instant, KnownNode, KnownNodes,
+    NodeLine, NodeReachability, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, Shard, ShardNumber, Slots,
 };
 
 use super::{ClusterSightings, NodePollError};
@@ -227,7 +226,7 @@ fn number_primaries(
         false => cluster.nodes.get(*id).is_some_and(|known| known.is_primary),
     };
     let mut primaries: Vec<_> = picture.nodes.iter().filter(leads).collect();
-    primaries.order_by_key(|(id, _)| Reverse(lines.get(id).map(|line| line.epoch)));
+    primaries.sort_by_key(|(id, _)| Reverse(lines.get(id).map(|line| line.epoch)));
     let mut owners: BTreeMap<ShardNumber, (&ClusterNodeId, &ObservedClusterNode)> = BTreeMap::new();
     let mut new = Vec::new();
     for (id, node) in primaries {
@@ -240,13 +239,13 @@ fn number_primaries(
             _ => new.push((id, node)),
         }
     }
-    new.order_by_key(|(_, node)| node.slots.first());
+    new.sort_by_key(|(_, node)| node.slots.first());
     let used = cluster.nodes.values().filter_map(|node| node.shard).max();
     owners.extend((used.unwrap_or(0).saturating_add(1)..=ShardNumber::MAX).zip(new));
     owners
         .into_iter()
         .map(|(number, (id, _))| (id.clone(), number))
-        .collect_map()
+        .collect()
 }
 
 /// Returns the node records that the replicated state should have for this snapshot.
@@ -273,5 +272,5 @@ pub fn known_nodes(cluster: &RedisCluster, picture: &RedisClusterSnapshot) -> Kn
             None => (id.clone(), known),
         }
     };
-    picture.nodes.iter().map(known).collect_map()
+    picture.nodes.iter().map(known).collect()
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::Split;
 use cfgserver_model::{
-    AbortedFailover, Address, CollectMap, DurabilityCheck, DurationMs, EventKind, Failover, FailoverAbortReason,
-    FailoverKind, FailoverStage, Group, HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch,
-    UnmanagedReason,
+    AbortedFailover, Address, DurabilityCheck, DurationMs, EventKind, Failover, FailoverAbortReason, FailoverKind,
+    FailoverStage, Group, HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch, UnmanagedReason,
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
@@ -215,7 +214,7 @@ pub(super) fn complete(
     let steps = group
         .replicas()
         .map(|(address, member)| (*address, step(member.quarantine.is_some())))
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     failover.stage = FailoverStage::Reconfigure { steps };
     group.failover = Some(failover);
     change.put(group);

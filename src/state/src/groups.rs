@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, CollectMap, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupMembers, GroupName,
-    GroupOverrides, Member, Membership, OriginalMonitorArgs, RunId, Setting, SettingOverrides, settings,
+    Address, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupMembers, GroupName, GroupOverrides,
+    Member, Membership, OriginalMonitorArgs, RunId, Setting, SettingOverrides, settings,
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
@@ -69,7 +69,7 @@ pub(super) fn create_from_instances(
         };
         (*address, member)
     };
-    let members: BTreeMap<_, _> = wanted.instances.iter().map(member).collect_map();
+    let members: BTreeMap<_, _> = wanted.instances.iter().map(member).collect();
     if wanted.quorum == 0 || members.len() != wanted.instances.len() || !members.contains_key(&wanted.primary) {
         return Err(Rejection::Invalid);
     }
@@ -192,7 +192,7 @@ pub(super) fn create(
         own,
         primary,
         members: members.into(),
-        hosts: wanted.host.iter().map(|host| (primary, host.clone())).collect_map(),
+        hosts: wanted.host.iter().map(|host| (primary, host.clone())).collect(),
         other_addresses: BTreeMap::new(),
         epoch: 0,
         config_epoch: 0,

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, Split, SplitStage};
-use cfgserver_model::{
-    Address, CollectMap, DurabilityCheck, FailoverKind, Group, GroupName, Lineage, Member, Membership,
-};
+use cfgserver_model::{Address, DurabilityCheck, FailoverKind, Group, GroupName, Lineage, Member, Membership};
 
 use crate::apply::ApplyContext;
 use crate::{Rejection, State, failover};
@@ -88,7 +86,7 @@ pub(super) fn begin(change: &ApplyContext<'_>, halves: [&GroupName; 2]) -> BTree
         let group = change.state.group_named(name.as_str())?;
         Some((name.clone(), present(group)?.replid.clone()))
     };
-    halves.into_iter().filter_map(history).collect_map()
+    halves.into_iter().filter_map(history).collect()
 }
 
 fn present(group: &Group) -> Option<&Lineage> {

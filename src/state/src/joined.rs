@@ -1,11 +1,11 @@
 //! Replicated state of joined (active-active) pools: the fleet file joins them, and operators
 //! choose the deciding region.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::pools::{JoinedPair, JoinedPoolsRecord, PoolName, PoolServer, ServerName, StreamCheck};
-use cfgserver_model::{Address, CollectMap, Group, GroupName, Revision};
+use cfgserver_model::{Address, Group, GroupName, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::apply::ApplyContext;
@@ -89,7 +89,7 @@ impl State {
             .servers
             .iter()
             .map(|server| (&server.name, &server.group))
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         let mut seen = BTreeSet::new();
         let servers = one.config.servers.iter().filter(|server| seen.insert(&server.group));
         let pair = |server: &PoolServer| {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 pub use backlog::{Backlog, PsyncRequest};
 use cfgserver_model::{
-    Address, CollectMap, DurationMs, Fork, Group, GroupConfig, GroupId, GroupName, Instant, KeeperLostWritesFile,
-    LossCount, LostWrites, Member, OrderBy, Revision, RunId, Switch, Timestamp, WriteLoss,
+    Address, DurationMs, Fork, Group, GroupConfig, GroupId, GroupName, Instant, KeeperLostWritesFile, LossCount,
+    LostWrites, Member, Revision, RunId, Switch, Timestamp, WriteLoss,
 };
 pub use data_file::rdb_version;
 pub use extent::{PsyncOffer, ReplicationIds, StreamExtent};
@@ -123,7 +123,7 @@ impl KeeperAssignment {
         let pairs = state.joins().pools.values().flat_map(|joined| state.pairs_of(joined));
         let peers = pairs
             .flat_map(|(_, [one, other])| [(one.id, &other.name), (other.id, &one.name)])
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         let checked_until = |group: &Group| {
             let check = state.joins().check.as_ref()?;
             let mut pools = state.pools_of(&group.name).iter();
@@ -166,8 +166,8 @@ impl KeeperAssignment {
         let cluster = state.header().cluster.as_ref();
         Self {
             cluster: cluster.map_or_else(String::new, |id| id.0.to_string()),
-            groups: kept.collect_map(),
-            left: left.collect_map(),
+            groups: kept.collect(),
+            left: left.collect(),
             pairs: relays::pairs_of(state, regions, keeper),
         }
     }
@@ -346,7 +346,7 @@ impl KeeperRegistry {
         let mut changes = BTreeMap::new();
         let Some(regions) = Regions::of(state) else {
             let kept = state.groups().filter(|group| group.keeper.is_some());
-            return kept.map(|group| (group.id, None)).collect_map();
+            return kept.map(|group| (group.id, None)).collect();
         };
         let reporting: Vec<&KeeperReport> = self.live_keepers(now).collect();
         // If no keeper reports, skip the groups that have none: a large fleet is expensive to check.
@@ -450,8 +450,8 @@ impl KeeperRegistry {
             WriteLoss::Counted(count) => count.writes,
             WriteLoss::Unknown { .. } => 0,
         };
-        news.order_by_key(|(_, lost)| writes(lost));
-        news.into_iter().collect_map()
+        news.sort_by_key(|(_, lost)| writes(lost));
+        news.into_iter().collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{ClusterId, CollectMap, EventKind, Group, InitialDefaults, InstanceRef, Node, NodeId};
+use cfgserver_model::{ClusterId, EventKind, Group, InitialDefaults, InstanceRef, Node, NodeId};
 
 use crate::apply::{ApplyContext, primary_of};
 use crate::inherit::AffectedGroups;
@@ -46,7 +46,7 @@ fn told(change: &ApplyContext<'_>) -> BTreeMap<NodeId, (String, String)> {
     let places = header.nodes.iter();
     places
         .map(|(id, node)| (*id, header.shared.announced_address(*id, node)))
-        .collect_map()
+        .collect()
 }
 
 /// Publishes the new address of each node whose announced address changed.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
-    Address, CollectMap, DesiredPrimary, Drain, DrainStage, DrainedPrimary, Group, GroupId, GroupName, PlannedWorkMode,
+    Address, DesiredPrimary, Drain, DrainStage, DrainedPrimary, Group, GroupId, GroupName, PlannedWorkMode,
     RegionTakeover, Revision, Timestamp,
 };
 use serde::{Deserialize, Serialize};
@@ -175,7 +175,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
                 .flat_map(|cluster| cluster.nodes_on(*host));
             let nodes = nodes.map(|(_, node)| (node.address, node.run_id.clone()));
             drain.stage = DrainStage::Ready {
-                processes: members.chain(nodes).collect_map(),
+                processes: members.chain(nodes).collect(),
             };
             change.put_drain(*host, drain);
         }

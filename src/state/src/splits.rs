@@ -9,8 +9,8 @@ use std::sync::Arc;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
 use cfgserver_model::settings::SettingSpec;
 use cfgserver_model::{
-    Address, CollectMap, EventKind, Failover, FailoverStage, FormerMember, Group, GroupName, JoiningInstance,
-    Membership, OriginalMonitorArgs, ReconfStep, Revision, SettingOverrides, SplitCandidate, settings,
+    Address, EventKind, Failover, FailoverStage, FormerMember, Group, GroupName, JoiningInstance, Membership,
+    OriginalMonitorArgs, ReconfStep, Revision, SettingOverrides, SplitCandidate, settings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -193,7 +193,7 @@ pub(super) fn cut_over(
     let steps = new
         .replicas()
         .map(|(address, _)| (*address, ReconfStep::Waiting))
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     new.failover = Some(Failover {
         candidate: twin.address,
         candidate_run_id: twin.run_id.clone(),

@@ -1,8 +1,8 @@
 //! Builds the topology documents that proxies route by, from the replicated state.
 
 use bytes::Bytes;
+use cfgserver_model::Address;
 use cfgserver_model::pools::{Pool, PoolServer, ReadReplica, Topology, TopologyReads, TopologyServer};
-use cfgserver_model::{Address, CollectMap};
 
 use crate::{Regions, State};
 
@@ -37,7 +37,7 @@ impl State {
         };
         let reads = (pool.readable.version > 0).then(|| TopologyReads {
             version: pool.readable.version,
-            replicas: pool.config.servers.iter().filter_map(replicas).collect_map(),
+            replicas: pool.config.servers.iter().filter_map(replicas).collect(),
             regions: regions.map_or_else(Vec::new, |regions| regions.networks().collect()),
         });
         let cluster = self.header().cluster.as_ref();

@@ -8,8 +8,6 @@ use serde::Deserializer;
 use serde::de::{Error, Visitor};
 use toml::de::{DeTable, DeValue};
 
-use cfgserver_model::OrderBy;
-
 /// Sections whose keys are server or pool names and must not be normalised.
 const NAMES: [&str; 2] = ["groups", "pools"];
 /// Settings whose values are case-insensitive keywords.
@@ -25,7 +23,7 @@ pub(super) struct DuplicateKey {
 pub(super) fn normalise(table: DeTable<'_>) -> Result<DeTable<'_>, DuplicateKey> {
     let mut result = DeTable::new();
     let mut entries: Vec<_> = table.into_iter().collect();
-    entries.order_by_key(|(key, _)| key.span().start);
+    entries.sort_by_key(|(key, _)| key.span().start);
     for (mut key, mut value) in entries {
         let name = key.get_ref().to_ascii_lowercase().replace('_', "-");
         match value.get_mut() {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_client::ask::request;
 use cfgserver_client::replies::{ReplyError, printable};
+use cfgserver_model::Address;
 use cfgserver_model::pools::{JoinedPoolRouting, PoolName, RegionNetworks, TopologyReads};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, CollectMap};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::Deserialize;
 
@@ -143,7 +143,7 @@ impl ProxyLocation {
         let replicas: BTreeMap<_, _> = near
             .into_iter()
             .map(|(server, replicas)| (server.to_string(), replicas))
-            .collect_map();
+            .collect();
         ReadReplicas {
             version: reads.version,
             replicas,

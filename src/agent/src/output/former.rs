@@ -25,7 +25,7 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, CollectMap, DurationMs, HostPort, Instant};
+use cfgserver_model::{Address, DurationMs, HostPort, Instant};
 use cfgserver_redis::{Link, LinkError, auth_request, request};
 use futures_util::future::join_all;
 use tokio::sync::Notify;
@@ -263,7 +263,7 @@ impl FormerPrimaryState {
             let open = open.get(&former.address)?;
             Some(async { (former.address, kill(former, open).await) })
         });
-        let killed: BTreeMap<Address, KillOutcome> = join_all(kills).await.into_iter().collect_map();
+        let killed: BTreeMap<Address, KillOutcome> = join_all(kills).await.into_iter().collect();
         self.conclude(formers, &open, &killed, answering, now);
     }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use cfgserver_model::{Address, CollectMap};
+use cfgserver_model::Address;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -53,7 +53,7 @@ impl DiscoveredGroups {
         };
         let found = self.known.iter().filter(is_free);
         let found = found.map(|(full, found)| (full.clone(), found.group.clone()));
-        names.clone().into_iter().chain(found).collect_map()
+        names.clone().into_iter().chain(found).collect()
     }
 
     /// Discovers the groups of all servers that are matched to a group by name alone. `by_name` is

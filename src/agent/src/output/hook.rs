@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_io::watch;
-use cfgserver_model::{CollectMap, Instant};
+use cfgserver_model::Instant;
 use serde::Serialize;
 use tokio::sync::Notify;
 use tracing::{info, warn};
@@ -77,9 +77,7 @@ impl HookRunner {
         let input = HookInput {
             table: RoutingTable {
                 cluster: table.cluster.clone(),
-                routes: routes
-                    .map(|(group, route)| (group.clone(), route.clone()))
-                    .collect_map(),
+                routes: routes.map(|(group, route)| (group.clone(), route.clone())).collect(),
                 ..RoutingTable::default()
             },
             servers,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use cfgserver_io::net;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::watch;
-use cfgserver_model::{Address, CollectMap};
+use cfgserver_model::Address;
 use futures_util::future::join_all;
 
 use crate::proxy_file::{ProxyServer, Template};
@@ -48,7 +48,7 @@ impl ResolvedHosts {
             let found = net::resolve(name.clone(), RESOLVE_TIMEOUT).await.unwrap_or_default();
             (name, found.into_iter().map(|ip| ip.to_canonical()).collect())
         };
-        Self(join_all(names.into_iter().map(look_up)).await.into_iter().collect_map())
+        Self(join_all(names.into_iter().map(look_up)).await.into_iter().collect())
     }
 
     pub(super) fn endpoint(&self, server: &ProxyServer) -> ServerEndpoint {

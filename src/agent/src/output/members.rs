@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use cfgserver_model::{Address, CollectMap};
+use cfgserver_model::Address;
 
 use super::hosts::{ResolvedHosts, ServerEndpoint};
 use super::plan::{CurrentServers, ServerGroups, full_name};
@@ -189,7 +189,7 @@ pub(super) fn pools_of_replicas(
     let is_beside_others = |groups: &[&str]| groups.iter().any(|group| in_file[group].len() > 1);
     of_replicas
         .map(|(pool, groups)| (pool.to_owned(), is_beside_others(&groups)))
-        .collect_map()
+        .collect()
 }
 
 /// Returns the group member that the server points to, and whether it is a replica.

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use cfgserver_client::pending_file::{Signature, signature};
 use cfgserver_io::net;
-use cfgserver_model::CollectMap;
 use futures_util::future::join_all;
 use rustix::fs::{FlockOperation, flock};
 use tracing::{info, warn};
@@ -147,7 +146,7 @@ impl HostsBlock {
             let (ip, name) = line.split_once(char::is_whitespace)?;
             Some((name.trim().to_owned(), ip.parse().ok()?))
         };
-        String::from_utf8_lossy(&own).lines().filter_map(entry).collect_map()
+        String::from_utf8_lossy(&own).lines().filter_map(entry).collect()
     }
 
     /// Removes the block from the file.

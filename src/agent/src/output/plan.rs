@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, CollectMap, GroupName};
+use cfgserver_model::{Address, GroupName};
 
 use super::pools::makes_same_file;
 use super::status::{AddressChange, UntrackedServer};
@@ -51,7 +51,7 @@ pub(super) struct CurrentServers<'t>(BTreeMap<(String, String), &'t ProxyServer>
 impl<'t> CurrentServers<'t> {
     pub(super) fn new(present: Option<&'t Template>) -> Self {
         let servers = present.into_iter().flat_map(Template::servers);
-        Self(servers.map(|server| (key(server), server)).collect_map())
+        Self(servers.map(|server| (key(server), server)).collect())
     }
 
     /// Returns the server with the same pool and name as `server`.
@@ -191,7 +191,7 @@ impl ServerGroups {
     pub(super) fn with_reads(mut self, pools: &PoolMapping, template: &Template) -> Self {
         let servers = template.servers().iter().enumerate();
         let reads = servers.filter_map(|(index, server)| Some((index, *pools.reads.get(&server.pool)?)));
-        self.reads = reads.collect_map();
+        self.reads = reads.collect();
         self
     }
 

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use cfgserver_model::pools::TopologyServer;
 use cfgserver_model::ring::moved_fraction;
-use cfgserver_model::{Address, CollectMap, Revision};
+use cfgserver_model::{Address, Revision};
 use cfgserver_state::proxies::{Fork, ServerShape};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -252,7 +252,7 @@ impl TrackedPools {
         let servers = file.servers().iter().filter(|server| server.pool == pool);
         servers
             .map(|server| (server.ring_name(), self.hosts.endpoint(server)))
-            .collect_map()
+            .collect()
     }
 
     fn has_reads(&self, document: &TrackedTopology) -> bool {
@@ -282,7 +282,7 @@ impl TrackedPools {
     pub(super) fn shapes(&self) -> BTreeMap<String, RingSpec> {
         let followed = self.saved.pools.iter();
         let followed = followed.map(|(pool, document)| (pool.clone(), document.ring_spec()));
-        followed.chain(self.held.clone()).collect_map()
+        followed.chain(self.held.clone()).collect()
     }
 
     /// Returns the topology of every pool in `source`, including those not tracked yet. The error
@@ -321,7 +321,7 @@ impl TrackedPools {
             let servers = document.servers.iter();
             servers.map(move |server| (format!("{pool}/{}", server.name), server.group.to_string()))
         });
-        servers.collect_map()
+        servers.collect()
     }
 
     /// Returns the replicas that may serve a server's reads; `None` if the topology does not
@@ -361,9 +361,7 @@ impl TrackedPools {
         }
         let pools = self.saved.pools.iter();
         let runs = |document: &TrackedTopology| (document.version, document.ring_id());
-        self.running = pools
-            .map(|(pool, document)| (pool.clone(), runs(document)))
-            .collect_map();
+        self.running = pools.map(|(pool, document)| (pool.clone(), runs(document))).collect();
     }
 
     /// Whether a planned change is waiting for the cluster's restart permit.
@@ -419,7 +417,7 @@ pub(super) fn makes_same_file(kind: ProxyKind, one: &TrackedTopology, other: &Tr
         let servers = document.servers.iter();
         servers
             .map(|server| (server.name.clone(), server.group.clone()))
-            .collect_map()
+            .collect()
     };
     let reads = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.replicas.clone());
     is_same_ring(&one.ring_spec(), &other.ring_spec())

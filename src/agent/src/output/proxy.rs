@@ -22,8 +22,8 @@ use cfgserver_client::pending_file;
 use cfgserver_client::pending_file::{PendingFile, Signature};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::watch;
+use cfgserver_model::Address;
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Address, CollectMap};
 use cfgserver_state::proxies::ProxyRouting;
 pub(super) use named::names_fault;
 use named::{NamedServers, follow_primaries};
@@ -370,7 +370,7 @@ impl ManagedProxy {
         let Ok(Some(present)) = self.present() else { return };
         let addresses = present.servers().iter();
         let addresses = addresses.filter_map(|server| Some((full_name(server), server.primary()?)));
-        self.running_addresses = addresses.collect_map();
+        self.running_addresses = addresses.collect();
         self.ejects = present.pools().any(|pool| present.ejects(pool));
     }
 

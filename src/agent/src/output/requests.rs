@@ -14,7 +14,7 @@ use std::time::Duration;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, net};
-use cfgserver_model::{CollectMap, DurationMs, HostPort, Instant};
+use cfgserver_model::{DurationMs, HostPort, Instant};
 use serde_json::{Map, Value};
 use tokio::io::AsyncReadExt;
 use tracing::{info, warn};
@@ -151,7 +151,7 @@ impl ProxyCounters {
             .filter_map(|(name, pool)| Some((name, pool.as_object()?)));
         Some(Self {
             started: number("timestamp")?.checked_sub(number("uptime")?)?,
-            requests: pools.map(|(name, pool)| (name.clone(), requests(pool))).collect_map(),
+            requests: pools.map(|(name, pool)| (name.clone(), requests(pool))).collect(),
         })
     }
 
@@ -178,7 +178,7 @@ impl CounterSamples {
             let grown = counted.requests.iter().filter_map(grown);
             grown
                 .map(|(pool, number)| (pool, number.saturating_mul(1_000) / ms))
-                .collect_map()
+                .collect()
         });
         self.0.push_back((counted, at));
         per_second

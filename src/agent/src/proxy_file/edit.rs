@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::ops::Range;
 
-use cfgserver_model::{Address, OrderBy};
+use cfgserver_model::Address;
 
 use super::scan::{ServerEntry, Word};
 use super::server::{parse_address, split_bdrp_address};
@@ -25,7 +25,7 @@ impl TextEdit {
 
 /// Applies edits that do not overlap.
 pub(super) fn apply(original: &str, mut edits: Vec<TextEdit>) -> String {
-    edits.order_by_key(|edit| (edit.bytes.start, edit.bytes.end));
+    edits.sort_by_key(|edit| (edit.bytes.start, edit.bytes.end));
     let mut text = String::with_capacity(original.len() + 64);
     let mut at = 0;
     for edit in edits {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_model::CollectMap;
 use cfgserver_model::resp::Reply;
 use cfgserver_protocol::{BalanceRequest, PlannedRequest};
 use cfgserver_state::PlannedWorkChange;
@@ -48,15 +47,15 @@ fn cancel(view: &View<'_>) -> Effect {
         .state
         .placement_goals()
         .map(|(group, _)| (group.id, None))
-        .collect_map();
+        .collect();
     let shards = view.state.redis_clusters().map(|cluster| {
         let spread = cluster.work.wishes.iter().filter(|(_, wish)| wish.spreads);
         (
             cluster.name.clone(),
-            spread.map(|(shard, _)| (*shard, None)).collect_map(),
+            spread.map(|(shard, _)| (*shard, None)).collect::<BTreeMap<_, _>>(),
         )
     });
-    let shards: BTreeMap<_, _> = shards.filter(|(_, shards)| !shards.is_empty()).collect_map();
+    let shards: BTreeMap<_, _> = shards.filter(|(_, shards)| !shards.is_empty()).collect();
     if groups.is_empty() && shards.is_empty() {
         return Effect::Reply(Reply::OK);
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{PlannerInput, PlannerState, explain};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, CollectMap, Group, GroupName, Sighting};
+use cfgserver_model::{Address, Group, GroupName, Sighting};
 use cfgserver_protocol::{Write, WriteError, WriteReply};
 use cfgserver_state::sentinel::errors;
 
@@ -41,7 +41,7 @@ fn lines(lines: Vec<String>) -> Reply {
 /// Builds the explanation from this node's own observations.
 fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
     let seen = |address: &Address| Some((*address, view.knowledge.sighting(group.id, *address)?));
-    let sightings: BTreeMap<Address, Sighting> = group.members.keys().filter_map(seen).collect_map();
+    let sightings: BTreeMap<Address, Sighting> = group.members.keys().filter_map(seen).collect();
     let input = PlannerInput {
         group,
         sightings: &sightings,

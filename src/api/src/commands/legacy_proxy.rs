@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{CollectMap, GroupName, NodeId};
+use cfgserver_model::{GroupName, NodeId};
 use cfgserver_state::State;
 use cfgserver_state::proxies::{ProxyReport, ProxyState};
 use imbl::OrdMap;
@@ -55,7 +55,7 @@ impl Session {
             address: self.peer().to_owned(),
             kind: kind.to_owned(),
             state: ProxyState::Connected,
-            pools: used.into_iter().map(|pool| (pool.clone(), 0)).collect_map(),
+            pools: used.into_iter().map(|pool| (pool.clone(), 0)).collect(),
             ejects: false,
             hangs: false,
             named: false,

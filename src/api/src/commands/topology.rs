@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cfgserver_model::pools::{JoinedPoolRouting, Pool, PoolName, PoolServer};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{CollectMap, DurationMs, Revision};
+use cfgserver_model::{DurationMs, Revision};
 use cfgserver_state::Regions;
 use cfgserver_state::proxies::ObservedProxy;
 use cfgserver_state::sentinel::errors;
@@ -54,12 +54,7 @@ fn sides(view: &View<'_>, name: &[u8]) -> Result<Reply, Reply> {
         .zip(Regions::of(&view.state))
         .ok_or(Reply::error(errors::NO_SUCH_POOL))?;
     let sides = JoinedPoolRouting {
-        pools: joined
-            .regions
-            .clone()
-            .into_iter()
-            .zip(joined.pools.clone())
-            .collect_map(),
+        pools: joined.regions.clone().into_iter().zip(joined.pools.clone()).collect(),
         regions: regions.networks().collect(),
     };
     serde_json::to_vec(&sides).map(Reply::bulk).map_err(errors::refused)

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use cfgserver_failover::planner::{has_the_only_keys, is_promoted_in_remote_region, missing_keys};
 use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{
-    Address, AutoFailover, CollectMap, DurationMs, Group, GroupMode, GroupName, LinkState, MissingKeys,
-    RequiredCommand, Sighting, Timestamp,
+    Address, AutoFailover, DurationMs, Group, GroupMode, GroupName, LinkState, MissingKeys, RequiredCommand, Sighting,
+    Timestamp,
 };
 use cfgserver_state::ObjectKind;
 use cfgserver_state::sentinel::warnings;
@@ -174,7 +174,7 @@ impl<'a> GroupIssues<'a> {
     /// Returns the number of groups that reject writes, by reason.
     pub(super) fn write_refusals(&self) -> BTreeMap<String, u64> {
         let counts = by_code(&self.refusing).into_iter();
-        counts.map(|(code, number)| (code.to_owned(), number)).collect_map()
+        counts.map(|(code, number)| (code.to_owned(), number)).collect()
     }
 
     /// Returns the findings that need attention. `groups` are the unhealthy groups; `others` are

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use cfgserver_model::Group;
 use cfgserver_model::pools::{Pool, PoolName};
-use cfgserver_model::{Group, OrderBy};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +89,7 @@ impl GroupList {
         let groups = sources.state.groups_by_name();
         let mut rows: Vec<ListedGroup> = groups.filter_map(|group| listed(sources, group, shared)).collect();
         // The sort is stable, so groups of equal health stay in name order.
-        rows.order_by_key(|listed| listed.row.condition.health);
+        rows.sort_by_key(|listed| listed.row.condition.health);
         let most = match shared {
             // No search, but a request for the list.
             GroupFilter::Text(text) if text.is_empty() => usize::MAX,

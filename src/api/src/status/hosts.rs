@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{
-    Address, DurationMs, Group, Instant, MemorySizes, OrderBy, RedisClusterSnapshot, Sighting, Verdict,
-};
+use cfgserver_model::{Address, DurationMs, Group, Instant, MemorySizes, RedisClusterSnapshot, Sighting, Verdict};
 
 use super::{MemoryUse, StatusInput, down_since};
 
@@ -83,7 +81,7 @@ impl HostContributions {
     /// Merges the contributions into one entry per host.
     pub(super) fn merge(self) -> Hosts {
         let mut parts = self.0;
-        parts.order_by_key(|(ip, _)| *ip);
+        parts.sort_by_key(|(ip, _)| *ip);
         parts.dedup_by(|(ip, part), (host_ip, host)| {
             let is_same = ip == host_ip;
             if is_same {

@@ -19,7 +19,7 @@ use std::net::IpAddr;
 
 use cfgserver_model::pools::Pool;
 use cfgserver_model::text::data_size;
-use cfgserver_model::{Address, Group, GroupId, Instant, OrderBy, RedisClusterName};
+use cfgserver_model::{Address, Group, GroupId, Instant, RedisClusterName};
 use cfgserver_state::State;
 use curve::LoadSeries;
 pub use report::{LoadReport, LoadScope};
@@ -158,7 +158,7 @@ impl LoadHistory {
         }
         let mut servers = Vec::from_iter(groups.into_values());
         let by_share = have_limits(&servers);
-        servers.order_by_key(|server| {
+        servers.sort_by_key(|server| {
             let memory = server.curve.now.memory;
             std::cmp::Reverse((if by_share { memory.percent() } else { 0 }, memory.memory_used))
         });

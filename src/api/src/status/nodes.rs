@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration};
-use cfgserver_model::{CollectMap, Group, Node, NodeId, NodeRole, NodeWarnings};
+use cfgserver_model::{Group, Node, NodeId, NodeRole, NodeWarnings};
 use cfgserver_protocol::{NodeStatus, PeerStatus};
 
 use super::drains::is_downtime_expected;
@@ -81,7 +81,7 @@ pub(super) fn unprotected(sources: &StatusInput<'_>) -> Option<Finding> {
     let others = node.peers.iter().filter_map(|peer| Some((peer.id, peer.protected?)));
     let all = others
         .chain(node.ready.then_some((node.id, node.protected)))
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     let open: Vec<NodeId> = all.iter().filter(|(_, on)| !**on).map(|(id, _)| *id).collect();
     if open.len() == all.len() {
         return None;
@@ -167,7 +167,7 @@ pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
     let all: BTreeMap<NodeId, NodeWarnings> = others
         .map(|peer| (peer.id, peer.complaints))
         .chain([(node.id, own)])
-        .collect_map();
+        .collect();
     let found = COMPLAINT_RULES.iter().filter_map(|(kind, is_told, more, verbs)| {
         let nodes: Vec<NodeId> = all
             .iter()

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use cfgserver_model::{Group, OrderBy};
+use cfgserver_model::Group;
 use cfgserver_state::Zones;
 
 use super::findings::note;
@@ -90,7 +90,7 @@ impl<'a> ColocationScan<'a> {
         };
         let mut rows = self.rows;
         rows.retain(could_stand_apart);
-        rows.order_by_key(|row| row.host.is_empty());
+        rows.sort_by_key(|row| row.host.is_empty());
         rows
     }
 }

@@ -2,7 +2,7 @@
 //! and added afterwards.
 
 use cfgserver_model::text::{count_are, format_duration, shell};
-use cfgserver_model::{DurationMs, NodeId, OrderBy, Revision};
+use cfgserver_model::{DurationMs, NodeId, Revision};
 use cfgserver_state::proxies::{self, AGENT_TIMEOUT_MS, UnroutedReason, UnroutedRow};
 use serde::{Deserialize, Serialize};
 
@@ -151,7 +151,7 @@ impl FleetStatus {
             pool.requests_per_second = sum(own.iter().map(|(_, own)| *own));
         }
         let busy = requests::too_many(&self.pools);
-        proxies.order_by_key(|proxy| {
+        proxies.sort_by_key(|proxy| {
             (
                 !proxy.fails(),
                 !proxy.is_agent_unreachable(),

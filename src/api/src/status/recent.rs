@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss_with_verdict, shell};
-use cfgserver_model::{DurationMs, GroupName, LostWrites, OrderBy, Revision, Timestamp, WriteLoss};
+use cfgserver_model::{DurationMs, GroupName, LostWrites, Revision, Timestamp, WriteLoss};
 use cfgserver_state::HistoryEvent;
 
 use super::findings::finding;
@@ -34,7 +34,7 @@ pub(super) fn failed_over(sources: &StatusInput<'_>) -> Vec<GroupRow> {
             recent.push((ms, group));
         }
     }
-    recent.order_by_key(|(ms, _)| *ms);
+    recent.sort_by_key(|(ms, _)| *ms);
     let latest = recent.into_iter().take(FAILOVERS_MAX);
     latest.map(|(_, group)| groups::row(sources, group)).collect()
 }

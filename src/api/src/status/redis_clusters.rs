@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::text::{count, shell};
 use cfgserver_model::{
-    ClusterNodeId, DurationMs, GroupMode, NodeReachability, NotableSlots, ObservedClusterNode, OrderBy, RedisCluster,
+    ClusterNodeId, DurationMs, GroupMode, NodeReachability, NotableSlots, ObservedClusterNode, RedisCluster,
     RedisClusterSnapshot, ShardNumber, Slots,
 };
 use cfgserver_redis_cluster::{ClusterInput, spare_blocker};
@@ -131,7 +131,7 @@ impl RedisClusterStatus {
             .iter()
             .map(|(id, node)| node_row(&picture, id, node, zones));
         let mut instances: Vec<ClusterNodeRow> = rows.collect();
-        instances.order_by(|one, other| {
+        instances.sort_by(|one, other| {
             let key = |row: &ClusterNodeRow| (row.shard.is_none(), row.shard, !row.is_primary);
             key(one).cmp(&key(other)).then_with(|| one.address.cmp(&other.address))
         });
@@ -272,7 +272,7 @@ impl RedisClustersSummary {
             noted.extend((!status.notes.is_empty()).then_some(&cluster.name));
             all.rows.push(status.redis_cluster);
         }
-        all.rows.order_by_key(|row| row.health == Health::Ok);
+        all.rows.sort_by_key(|row| row.health == Health::Ok);
         all.problems = problems.values().filter_map(|same| one_line(same)).collect();
         let name = if let [name] = noted.as_slice() {
             name.as_str()

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use cfgserver_maintenance::fleet::may_be_in_file;
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, Group, GroupId, GroupName, Node, NodeId, OrderBy, PlannedWorkMode, settings};
+use cfgserver_model::{Address, Group, GroupId, GroupName, Node, NodeId, PlannedWorkMode, settings};
 use cfgserver_protocol::JoinedRow;
 use cfgserver_state::{Regions, State, Zones};
 
@@ -134,7 +134,7 @@ impl<'a> FleetSurvey<'a> {
             }
         }
         // The sort is stable, so groups of equal health stay in name order.
-        attention.order_by_key(|row| row.condition.health);
+        attention.sort_by_key(|row| row.condition.health);
         let nodes = nodes(sources, &zones);
         let mut others = regions.problems();
         others.extend(recent::problems(sources, &attention));
@@ -269,7 +269,7 @@ fn pools(state: &State, health: &[(&Group, GroupHealth)]) -> Vec<PoolRow> {
         }
     });
     let mut pools: Vec<PoolRow> = pools.collect();
-    pools.order_by_key(|pool| pool.groups.ok == pool.servers);
+    pools.sort_by_key(|pool| pool.groups.ok == pool.servers);
     pools
 }
 
@@ -294,7 +294,7 @@ fn zone_rows(state: &State, hosts: &Hosts, zones: &Zones<'_>) -> Vec<ZoneRow> {
     }
     // Hosts in no zone come last.
     let mut rows: Vec<ZoneRow> = rows.into_values().collect();
-    rows.order_by_key(|row| row.name.is_empty());
+    rows.sort_by_key(|row| row.name.is_empty());
     rows
 }
 
@@ -313,7 +313,7 @@ fn host_rows(sources: &StatusInput<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec
         memory: host.memory(),
     };
     let mut rows: Vec<HostRow> = hosts.iter().map(row).collect();
-    rows.order_by_key(|row| (std::cmp::Reverse(row.down), std::cmp::Reverse(row.memory.percent())));
+    rows.sort_by_key(|row| (std::cmp::Reverse(row.down), std::cmp::Reverse(row.memory.percent())));
     rows
 }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_agent::proxy_file::{FilePool, ProxyServer};
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, differences};
 use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig, moved_fraction};
-use cfgserver_model::{Address, CollectMap, GroupName, ValueChange};
+use cfgserver_model::{Address, GroupName, ValueChange};
 use cfgserver_protocol::Fleet;
 use same_name::classify;
 use servers::ServerIndex;
@@ -105,10 +105,7 @@ impl<'a> Importer<'a> {
         imported.fleet.cluster.clone_from(&known.cluster.cluster);
         Self {
             known,
-            groups: known
-                .groups()
-                .map(|(address, name)| (address, name.clone()))
-                .collect_map(),
+            groups: known.groups().map(|(address, name)| (address, name.clone())).collect(),
             of_servers: BTreeMap::new(),
             old,
             imported,

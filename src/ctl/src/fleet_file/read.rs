@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use cfgserver_model::settings::{INHERIT, SettingValueKind};
 use cfgserver_model::text::closest;
 use cfgserver_model::{
-    Address, GroupName, Network, NetworkError, OrderBy, Setting, SettingOverrides, redis_settings, text as encoding,
+    Address, GroupName, Network, NetworkError, Setting, SettingOverrides, redis_settings, text as encoding,
 };
 use cfgserver_protocol::Fleet;
 use toml::de::{DeTable, DeValue};
@@ -445,7 +445,7 @@ impl FleetParser {
             return Ok(self.parsed);
         }
         self.faults
-            .order_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
+            .sort_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
         Err(self.faults)
     }
 }

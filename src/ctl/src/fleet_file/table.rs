@@ -6,7 +6,7 @@ use std::path::Path;
 use cfgserver_io::secret::Secret;
 use cfgserver_maintenance::fleet::may_be_in_file;
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind, TABLE};
-use cfgserver_model::{Address, Endpoint, OrderBy, Setting};
+use cfgserver_model::{Address, Endpoint, Setting};
 use toml::de::{DeTable, DeValue};
 
 /// A key-value pair of a TOML table, with the key's position in the file.
@@ -37,7 +37,7 @@ pub(super) fn entries<'a>(table: &'a DeTable<'a>) -> Vec<TomlEntry<'a>> {
         value: value.get_ref(),
     };
     let mut entries: Vec<TomlEntry<'a>> = table.iter().map(entry).collect();
-    entries.order_by_key(|entry| entry.at);
+    entries.sort_by_key(|entry| entry.at);
     entries
 }
 

@@ -10,7 +10,7 @@ mod save;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{ClientRange, PoolConfig, PoolName, PoolServer};
-use cfgserver_model::{CollectMap, GroupName, SettingOverrides, redis_settings};
+use cfgserver_model::{GroupName, SettingOverrides, redis_settings};
 use cfgserver_protocol::{Fleet, FleetGroup};
 use document::FleetDocument;
 use edit::{ListSlot, arrange, arrange_sections, find, find_mut, keys, remove, set, set_endpoints};
@@ -161,8 +161,12 @@ impl<'a> FleetFileEditor<'a> {
     /// Updates the `zones` or `regions` section.
     fn lists(&mut self, name: &'static str, section: &mut Item, file: &NamedLists, wanted: &NamedLists) {
         let is_first = self.seen.insert(name);
-        let [file, wanted] =
-            [file, wanted].map(|lists| lists.iter().map(|(name, of)| (name.clone(), list(of))).collect_map());
+        let [file, wanted] = [file, wanted].map(|lists| {
+            lists
+                .iter()
+                .map(|(name, of)| (name.clone(), list(of)))
+                .collect::<BTreeMap<_, _>>()
+        });
         change(section, &file, &wanted, is_first);
     }
 
@@ -179,12 +183,7 @@ impl<'a> FleetFileEditor<'a> {
                 settings(editor.wanted).unwrap_or(&none),
                 true,
             );
-            change(
-                pool,
-                &pool_values(file).collect_map(),
-                &pool_values(wanted).collect_map(),
-                true,
-            );
+            change(pool, &pool_values(file).collect(), &pool_values(wanted).collect(), true);
             clients(pool, file, wanted);
             editor.servers(pool, &name, file, wanted);
             Some(())
@@ -213,8 +212,8 @@ impl<'a> FleetFileEditor<'a> {
             own(cluster, &file.overrides(), &wanted.overrides(), true);
             change(
                 cluster,
-                &redis_cluster_values(file).collect_map(),
-                &redis_cluster_values(wanted).collect_map(),
+                &redis_cluster_values(file).collect(),
+                &redis_cluster_values(wanted).collect(),
                 true,
             );
             Some(())
@@ -383,7 +382,7 @@ fn part(
         let known = part.as_table_like().map(keys).unwrap_or_default();
         let spelled = |name: String| known.iter().find(|key| is_it(key, &name)).cloned().unwrap_or(name);
         let values = |of: Vec<(String, Value)>| -> BTreeMap<String, Value> {
-            of.into_iter().map(|(name, value)| (spelled(name), value)).collect_map()
+            of.into_iter().map(|(name, value)| (spelled(name), value)).collect()
         };
         change(part, &values(file), &values(wanted), may_add);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer};
 use cfgserver_model::settings::{self, SettingDisplayValue, TABLE};
 use cfgserver_model::{
-    CollectMap, GroupConfig, GroupName, RedisClusterConfig, RedisClusterName, SettingOverrides, Timestamp, is_default,
+    GroupConfig, GroupName, RedisClusterConfig, RedisClusterName, SettingOverrides, Timestamp, is_default,
     redis_settings,
 };
 use cfgserver_protocol::{Fleet, FleetGroup};
@@ -54,7 +54,7 @@ pub fn to_toml(fleet: &Fleet) -> String {
     text.push_str(&lists_section("zones", &fleet.zones));
     text.push_str(&lists_section("regions", &fleet.regions));
     let groups = fleet.groups.iter();
-    let own: BTreeMap<&GroupName, TomlSettings> = groups.map(|(name, group)| (name, values(&group.own))).collect_map();
+    let own: BTreeMap<&GroupName, TomlSettings> = groups.map(|(name, group)| (name, values(&group.own))).collect();
     let common = common(fleet, &own);
     let mut defaults = values(&fleet.defaults);
     defaults.extend(common.clone());
@@ -88,7 +88,9 @@ pub(super) type InlineGroups<'a> = BTreeMap<&'a GroupName, &'a FleetGroup>;
 /// files already describe.
 pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> InlineGroups<'a> {
     let groups = fleet.groups.iter();
-    let own = groups.map(|(name, group)| (name, values(&group.own))).collect_map();
+    let own = groups
+        .map(|(name, group)| (name, values(&group.own)))
+        .collect::<BTreeMap<_, _>>();
     let mut inline = inline_groups(fleet, &own, &TomlSettings::new());
     for (name, pool) in &known.pools {
         let stays = |server: &&PoolServer| pool.servers.iter().any(|known| known.name == server.name);
@@ -126,7 +128,7 @@ pub(super) fn settings_section(path: &[&str], own: &SettingOverrides) -> String 
 
 fn put_pool(text: &mut String, fleet: &Fleet, name: &PoolName, inline: &InlineGroups<'_>) {
     let Some(pool) = fleet.pools.get(name) else { return };
-    let usual: TomlSettings = pool_values(&PoolConfig::default()).collect_map();
+    let usual: TomlSettings = pool_values(&PoolConfig::default()).collect();
     let is_written = |(option, value): &(&str, Value)| {
         ["hash", "distribution"].contains(option) || !is_same(usual.get(option), Some(value))
     };
@@ -310,7 +312,7 @@ pub(super) fn values(own: &SettingOverrides) -> TomlSettings {
         SettingDisplayValue::Automatic(automatic) => automatic.to_string().into(),
     };
     rows.map(|row| (row.name, value((row.value)(&config, Timestamp(0)))))
-        .collect_map()
+        .collect()
 }
 
 /// Returns the settings that all groups share, to be written once as defaults. Empty if the fleet

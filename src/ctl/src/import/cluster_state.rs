@@ -7,7 +7,7 @@ use cfgserver_client::replies::{Fields, Info, ReplyError, list};
 use cfgserver_model::access::Users;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{self, FAILOVER, QUORUM, SentinelRepresentation, SettingSpec, SettingValueKind, TABLE};
-use cfgserver_model::{Address, CollectMap, GroupName};
+use cfgserver_model::{Address, GroupName};
 
 use super::source::SentinelEndpoint;
 
@@ -87,7 +87,7 @@ impl ExistingGroup {
             primary: primary.ok_or(ReplyError::Malformed("a group has no address"))?,
             host: fields.get("host-name").unwrap_or_default().to_owned(),
             replicas: replicas.map_err(|_| ReplyError::Malformed("a replica has no address"))?,
-            settings: settings.collect_map(),
+            settings: settings.collect(),
         })
     }
 

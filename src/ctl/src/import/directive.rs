@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use cfgserver_model::settings::{self, SentinelRepresentation, SettingSpec, SettingValueKind};
 use cfgserver_model::text::has_placeholder;
-use cfgserver_model::{GroupName, OrderBy, redis_settings};
+use cfgserver_model::{GroupName, redis_settings};
 
 /// The kind of a `sentinel ...` directive.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,7 @@ pub(super) fn numeric_settings() -> Vec<&'static SettingSpec> {
     let mut numbers: Vec<_> = rows
         .filter(|row| row.in_sentinel == SentinelRepresentation::Number)
         .collect();
-    numbers.order_by_key(|row| row.name);
+    numbers.sort_by_key(|row| row.name);
     numbers
 }
 

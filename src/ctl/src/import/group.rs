@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use cfgserver_model::settings::{DOWN_AFTER, RENAME_COMMAND, SentinelRepresentation, SettingSpec, SettingValueKind};
-use cfgserver_model::{CollectMap, GroupConfig, GroupName};
+use cfgserver_model::{GroupConfig, GroupName};
 
 use super::directive::{GroupDirective, number, numeric_settings, sentinel_minimum, text_arg};
 use super::source::{ImportValue, SentinelEndpoint, SentinelGroup};
@@ -35,7 +35,7 @@ impl SentinelGroupBuilder {
             primary,
             quorum,
             depth,
-            settings: defaults.collect_map(),
+            settings: defaults.collect(),
             replicas: BTreeSet::new(),
             sentinels: BTreeSet::new(),
             renamed: BTreeMap::new(),

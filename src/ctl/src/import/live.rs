@@ -1,7 +1,6 @@
 //! Parses the replies of a running Sentinel into groups to import.
 
 use cfgserver_client::replies::{Fields, ReplyError, list};
-use cfgserver_model::OrderBy;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{SentinelRepresentation, SettingSpec, TABLE};
 
@@ -15,7 +14,7 @@ pub fn read_masters(masters: &Reply) -> Result<Vec<SentinelGroup>, ReplyError> {
     let entries = list(masters, "SENTINEL MASTERS did not return a list")?;
     let groups: Result<Vec<_>, _> = entries.iter().map(SentinelGroup::read).collect();
     let mut groups = groups?;
-    groups.order_by(|one, other| one.name.cmp(&other.name));
+    groups.sort_by(|one, other| one.name.cmp(&other.name));
     if groups.windows(2).any(|pair| pair[0].name == pair[1].name) {
         return Err(ReplyError::Malformed("SENTINEL MASTERS lists a group twice"));
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_client::replies::printable;
 use cfgserver_model::settings::{self, AUTH_PASS, MODE, QUORUM, REFUSED_AFTER, SettingValueKind, TLS, mode_name};
-use cfgserver_model::{CollectMap, GroupMode, GroupName, OrderBy};
+use cfgserver_model::{GroupMode, GroupName};
 
 use super::cluster_state::{ClusterState, ExistingGroup};
 use super::options::{ImportOptions, SecretPolicy};
@@ -107,7 +107,7 @@ impl ImportPlan {
         });
         let refused = source.refused.iter().filter(|group| options.selects(&group.name));
         let mut groups: Vec<_> = planned.chain(refused.map(GroupPlan::refused)).collect();
-        groups.order_by(|one, other| one.name.cmp(&other.name));
+        groups.sort_by(|one, other| one.name.cmp(&other.name));
         Self {
             left_out: source.groups.len() + source.refused.len() - groups.len(),
             groups,
@@ -362,9 +362,7 @@ fn change(standing: &ExistingGroup, option: &'static str, to: &ImportValue) -> O
 /// value `from`.
 fn renamed(from: &str, to: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let known = from.split(',').filter_map(|pair| pair.split_once('='));
-    let mut names: BTreeMap<_, _> = known
-        .map(|(usual, _)| (usual.to_owned(), usual.to_owned()))
-        .collect_map();
+    let mut names: BTreeMap<_, _> = known.map(|(usual, _)| (usual.to_owned(), usual.to_owned())).collect();
     names.extend(to.clone());
     names
 }

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use cfgserver_client::replies::{ReplyError, list};
-use cfgserver_model::CollectMap;
 use cfgserver_model::access::{
     AclRule, PayloadSanitization, PermissiveVocabulary, SetUserError, User, UserName, Users, merge_selectors,
 };
@@ -198,7 +197,7 @@ impl UserLines {
         let defined = self.defined.into_iter();
         let mut users: BTreeMap<_, _> = defined
             .map(|(name, rules)| (name, SourceUser { directive, rules }))
-            .collect_map();
+            .collect();
         if let (Some(password), Ok(reset)) = (self.password, AclRule::new(b"resetpass")) {
             users.entry(UserName::default()).or_insert(SourceUser {
                 directive: "requirepass",

@@ -12,7 +12,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_io::net;
 use cfgserver_maintenance::fleet::{self, hidden_sentinels_warning, sentinel_conflict_warning};
 use cfgserver_model::settings::{self, MODE, SettingValueKind, mode_name};
-use cfgserver_model::{Address, CollectMap, GroupMode, GroupName, Setting};
+use cfgserver_model::{Address, GroupMode, GroupName, Setting};
 use cfgserver_protocol::{Fleet, FleetGroup, FleetRequest};
 
 use super::{GroupPlan, ImportChange, ImportPlan, ImportValue, SentinelEndpoint};
@@ -72,7 +72,7 @@ pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> 
     let watched = seen.sentinels.into_iter();
     let watched: BTreeMap<_, _> = watched
         .filter_map(|(name, hosts)| Some((shown(&name)?, hosts)))
-        .collect_map();
+        .collect();
     let unseen: Vec<GroupName> = seen.unseen_sentinels.iter().filter_map(shown).collect();
     let lines = [sentinel_conflict_warning(&watched), hidden_sentinels_warning(&unseen)];
     CompetingSentinels {

@@ -12,7 +12,7 @@ use cfgserver_client::replies::{self, Fields};
 use cfgserver_client::terminal::say_document;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::text::{format_duration, shell};
-use cfgserver_model::{DurationMs, HostPort, NodeId, OrderBy};
+use cfgserver_model::{DurationMs, HostPort, NodeId};
 use cfgserver_state::proxies::{NodeAbsence, Subscriber};
 use clap::Args;
 use serde::Serialize;
@@ -425,7 +425,7 @@ async fn join(
     let (began, mut last_reason, mut is_instructed) = (clock.now(), None, new.origin == Origin::Learner);
     // The new node may answer at an old one's address before it can forward a request.
     let mut others = change.nodes.clone();
-    others.addresses.order_by_key(|other| other == new.address);
+    others.addresses.sort_by_key(|other| other == new.address);
     let has_joined = loop {
         if change.is_dry_run() {
             break true;

@@ -1,8 +1,8 @@
 //! Formats lists of groups: those of a pool with their load, those on a host, or all.
 
 use cfgserver_api::status::{GroupHealth, GroupList, GroupRow, InstanceRow, LastSwitch, Load, MemoryUse};
+use cfgserver_model::Timestamp;
 use cfgserver_model::text::{count, format_duration};
-use cfgserver_model::{OrderBy, Timestamp};
 
 use super::columns::{Column, ColumnAlign, lag, memory, table};
 use super::group::{role, state};
@@ -87,7 +87,7 @@ pub(super) fn show_list(list: &GroupList, detail: PlanDetail) -> String {
             .map(|group| (&group.row, &group.servers[..], group.load));
         let mut rows: Vec<GroupLine<'_>> = rows.collect();
         let size = |load: &Option<Load>| load.map(|load| (load.memory.percent(), load.memory.memory_used));
-        rows.order_by_key(|(row, _, load)| (row.condition.health, std::cmp::Reverse(size(load))));
+        rows.sort_by_key(|(row, _, load)| (row.condition.health, std::cmp::Reverse(size(load))));
         let text = group_table(&rows, detail, list.left_out, list.source.time_ms) + &pool_load(list);
         return if text.is_empty() {
             "There are no groups.\n".to_owned()

@@ -12,7 +12,7 @@ use cfgserver_api::status::{
 use cfgserver_client::terminal::unless_zero;
 use cfgserver_maintenance::planned_work::pause_notice;
 use cfgserver_model::text::{count, count_are, count_have, data_size, day_and_time, format_duration};
-use cfgserver_model::{DurationMs, OrderBy, Timestamp};
+use cfgserver_model::{DurationMs, Timestamp};
 use cfgserver_state::proxies::UnroutedRow;
 
 use super::StatusView;
@@ -346,7 +346,7 @@ fn unrouted(proxies: &[ProxyRow], detail: PlanDetail) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    rows.order_by_key(|(_, row)| !row.fails);
+    rows.sort_by_key(|(_, row)| !row.fails);
     let columns: &[Column<'_, Line<'_>>] = &[
         ("PROXY", ColumnAlign::Left, &|(proxy, _)| proxy.address.clone()),
         ("NOT ROUTED", ColumnAlign::Left, &|(_, row)| row.server.clone()),

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, CollectMap, InstanceInfo, Member, ReplicationPosition, Role, StaleReason};
+use cfgserver_model::{Address, InstanceInfo, Member, ReplicationPosition, Role, StaleReason};
 use cfgserver_state::Command;
 
 use crate::planner::adopt::{adopt, as_master, primary_as_replica};
@@ -169,7 +169,7 @@ fn accept(
     Some(Command::Learn {
         group,
         on,
-        members: [best].into_iter().chain(last_primary).collect_map(),
+        members: [best].into_iter().chain(last_primary).collect(),
     })
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
-use cfgserver_model::{Address, CollectMap, DurationMs, GroupName};
+use cfgserver_model::{Address, DurationMs, GroupName};
 use cfgserver_state::keepers::{KeeperAssignment, KeeperReport};
 use tracing::{info, warn};
 
@@ -93,7 +93,7 @@ impl Keeper {
             let own = group.instances.iter();
             own.map(move |address| (*address, name.clone()))
         });
-        let instances = instances.collect_map();
+        let instances = instances.collect::<BTreeMap<_, _>>();
         let others: BTreeMap<_, _> = {
             let mut groups = lock(&self.groups);
             groups.instances = instances;

@@ -28,7 +28,7 @@ use std::time::Duration;
 use account::PairStats;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, watch};
-use cfgserver_model::{CollectMap, DurationMs, GroupName, Instant};
+use cfgserver_model::{DurationMs, GroupName, Instant};
 use cfgserver_redis::LinkError;
 use cfgserver_state::keepers::{JoinedReport, KeeperAssignment, RelayPair, StreamCheckReport};
 use outdated::SavedFiles;
@@ -246,7 +246,7 @@ impl Keeper {
         let mut reports = lock(&work.earlier)
             .iter()
             .map(|(name, account)| (name.clone(), account.counts(wall)))
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         for given in lock(&work.given).values() {
             let pair = given.pair.borrow();
             let report = lock(&given.account).report(&pair, now, wall);

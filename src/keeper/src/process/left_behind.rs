@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use cfgserver_io::lock;
-use cfgserver_model::{GroupName, LossCount, OrderBy, Revision, Timestamp};
+use cfgserver_model::{GroupName, LossCount, Revision, Timestamp};
 use cfgserver_redis::{
     CommandReader, DeletedKey, DeletionLookup, ExpiryTracker, InstanceTarget, StreamCommand, WriteTally,
     classify_deletions, last_selected_database,
@@ -119,7 +119,7 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<ArchivedHistory>> {
             all.push(ArchivedHistory { folder, at, path });
         }
     }
-    all.order_by_key(|left| left.at);
+    all.sort_by_key(|left| left.at);
     Ok(all)
 }
 

@@ -13,8 +13,8 @@ use cfgserver_model::locks::Guard;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, ClockReading, CollectMap, DurationMs, Group, GroupId, HostName, InstanceSetups, Instant, NodeId,
-    RedisClusterName, RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
+    Address, ClockReading, DurationMs, Group, GroupId, HostName, InstanceSetups, Instant, NodeId, RedisClusterName,
+    RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
@@ -183,7 +183,7 @@ impl FleetObservations for LeaderObservations<'_> {
             }
             (follows, _) => (address, follows.unwrap_or(true)),
         };
-        rows.into_iter().map(row).collect_map()
+        rows.into_iter().map(row).collect()
     }
 
     fn readers(&self, replica: Address) -> BTreeMap<String, bool> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cfgserver_maintenance::planned_work::{DrainBlockerKind, InstanceSettings, check_drain};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, CollectMap, Group, GroupId, HostName, InstanceConnectInfo, NodeId, RequestedBy};
+use cfgserver_model::{Address, Group, GroupId, HostName, InstanceConnectInfo, NodeId, RequestedBy};
 use cfgserver_protocol::{DrainRequest, WriteError, WriteReply};
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use tracing::info;
@@ -136,5 +136,5 @@ pub(super) async fn read_settings(
         Some((address, InstanceSettings::read(&replies, context.now())?))
     });
     let settings: Vec<Option<_>> = all(asked).await;
-    settings.into_iter().flatten().collect_map()
+    settings.into_iter().flatten().collect()
 }

@@ -14,8 +14,8 @@ use cfgserver_maintenance::rollout::ObservedSettings;
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::resp::{self, Reply};
 use cfgserver_model::{
-    Address, CachedInfo, CollectMap, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo,
-    InstanceInfo, RedisClusterName, RequestedBy, Term,
+    Address, CachedInfo, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo, InstanceInfo,
+    RedisClusterName, RequestedBy, Term,
 };
 use cfgserver_protocol::{FleetRequest, WriteError, WriteReply};
 use cfgserver_state::proxies::ProxyRegistry;
@@ -330,7 +330,7 @@ async fn ask_for_sentinels(
         Some((address, found))
     });
     let found: Vec<Option<_>> = all(asked).await;
-    found.into_iter().flatten().collect_map()
+    found.into_iter().flatten().collect()
 }
 
 /// The instances of new groups that `is_asked` selects.

@@ -11,7 +11,7 @@ use cfgserver_maintenance::planned_work::{
 };
 use cfgserver_model::replies::{QueryError, setting_value};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, CollectMap, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
+use cfgserver_model::{Address, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
 use cfgserver_protocol::{MembersRequest, MembershipAction, WriteError, WriteReply};
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
 use tracing::info;
@@ -123,8 +123,7 @@ impl JoinQueryResults {
 /// Queries joining instances and the primaries of their groups. Avoids order connections, because
 /// opening one would close that of a running visit.
 pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, Address)>) -> JoinQueryResults {
-    let groups: BTreeMap<GroupId, Arc<Group>> =
-        joining.iter().map(|(group, _)| (group.id, group.clone())).collect_map();
+    let groups: BTreeMap<GroupId, Arc<Group>> = joining.iter().map(|(group, _)| (group.id, group.clone())).collect();
     let primaries = groups.into_values().map(|group| async move {
         let login = InstanceConnectInfo::new(group.primary, &group.config);
         let asked = access::ask(context, login, Vec::new(), PermissionTrials::No).await;

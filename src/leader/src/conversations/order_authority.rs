@@ -10,9 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_model::replies::OrderError;
-use cfgserver_model::{
-    Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderAuthority, OrderBy, Role, Term, Verdict,
-};
+use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderAuthority, Role, Term, Verdict};
 use cfgserver_state::{Command, State};
 use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
@@ -79,7 +77,7 @@ impl OtherClusterSearch {
             instances.rotate_left(skipped);
             instances.truncate(ASKED_AGAIN);
         }
-        instances.order_by_key(|login| Some(login.address) != self.seen_at);
+        instances.sort_by_key(|login| Some(login.address) != self.seen_at);
         let found = find_others(context, instances).await;
         if let Some((at, others)) = found {
             (self.seen_at, self.gone_since) = (Some(at), None);
@@ -118,7 +116,7 @@ fn answering<'a>(
             }
         }
     }
-    instances.order_by_key(|(is_primary, _)| *is_primary);
+    instances.sort_by_key(|(is_primary, _)| *is_primary);
     let instances: Vec<InstanceConnectInfo> = instances.into_iter().map(|(_, login)| login).collect();
     (!instances.is_empty() || !has_groups).then_some(instances)
 }

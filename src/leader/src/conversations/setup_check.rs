@@ -7,8 +7,8 @@ use std::time::Duration;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::request;
 use cfgserver_model::{
-    Address, CollectMap, DataDir, DurationMs, Group, GroupMode, GroupName, InstanceConnectInfo, InstanceInfo,
-    InstanceSetups, SetupFault, Sighting,
+    Address, DataDir, DurationMs, Group, GroupMode, GroupName, InstanceConnectInfo, InstanceInfo, InstanceSetups,
+    SetupFault, Sighting,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::State;
@@ -84,7 +84,7 @@ async fn read_setups(context: &dyn LeaderContext, group: &Group) -> InstanceSetu
         asked.push(async move { Some((address, Arc::new(access.await.ok()??.setup))) });
     }
     let setups: Vec<Option<_>> = all(asked).await;
-    setups.into_iter().flatten().collect_map()
+    setups.into_iter().flatten().collect()
 }
 
 /// Sends `CONFIG REWRITE`, as the first failover would: nothing else shows whether Redis can write its file.

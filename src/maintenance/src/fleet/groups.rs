@@ -6,9 +6,7 @@ use std::sync::Arc;
 use cfgserver_model::replies::QueryErrorKind;
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind};
 use cfgserver_model::text::{closest, shell};
-use cfgserver_model::{
-    Address, CollectMap, Group, GroupConfig, GroupMode, GroupName, Quarantine, QuarantineKind, RedisCluster,
-};
+use cfgserver_model::{Address, Group, GroupConfig, GroupMode, GroupName, Quarantine, QuarantineKind, RedisCluster};
 use cfgserver_protocol::{FleetGroup, FleetRequest};
 use cfgserver_state::{AppliedGroup, NewGroup, State};
 
@@ -144,7 +142,7 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
     if observed || known.is_none() && !wanted.hosts.is_empty() {
         let applied = AppliedGroup {
             instances: wanted.instances.clone(),
-            hosts: wanted.hosts.iter().cloned().collect_map(),
+            hosts: wanted.hosts.iter().cloned().collect(),
             own: own.clone(),
             observed,
         };
@@ -209,7 +207,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, group: &Arc
     if !wanted.instances.is_empty() && !draft.request.is_about_settings() {
         instances::plan(draft, group, &wanted.instances, last.as_deref());
         applied.instances.clone_from(&wanted.instances);
-        applied.hosts = wanted.hosts.iter().cloned().collect_map();
+        applied.hosts = wanted.hosts.iter().cloned().collect();
     }
     // A group created by an older release may contain a Redis Cluster node. Only warn, so that a nightly
     // apply does not begin to fail.

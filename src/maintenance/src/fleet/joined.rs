@@ -7,7 +7,7 @@ use cfgserver_model::pools::{JoinedPair, Pool, PoolConfig, PoolName, PoolServer,
 use cfgserver_model::replies::{keys_per_database, parse_info};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size, shell};
-use cfgserver_model::{Address, CollectMap, Group, GroupName, InstanceConnectInfo, InstanceInfo};
+use cfgserver_model::{Address, Group, GroupName, InstanceConnectInfo, InstanceInfo};
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::keepers::EXAMPLES_MAX;
 use cfgserver_state::{AppliedJoined, Regions, State};
@@ -153,7 +153,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
         .pools
         .iter()
         .map(|(name, joined)| (name, &joined.pools))
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     all.extend(
         request
             .fleet
@@ -301,7 +301,7 @@ fn ring_fault(one: &Pool, other: &Pool) -> Option<String> {
             .servers
             .iter()
             .map(|server| (&server.name, server))
-            .collect_map()
+            .collect::<BTreeMap<_, _>>()
     });
     let names = format!("pools {} and {}", one.name, other.name);
     if one.config.rules != other.config.rules {
@@ -443,7 +443,7 @@ fn release_fault(draft: &FleetPlanDraft<'_>, sides: [(&Pool, &str); 2]) -> Optio
         .servers
         .iter()
         .map(|server| (&server.name, server))
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     sides[0].0.config.servers.iter().find_map(|server| {
         let (own, others) = (releases(server), releases(twins.get(&server.name)?));
         let mut across = own.iter().flat_map(|one| others.iter().map(move |other| (one, other)));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, TABLE};
-use cfgserver_model::{CollectMap, Endpoint, GroupConfig, GroupName, InitialDefaults, Setting, SettingOverrides};
+use cfgserver_model::{Endpoint, GroupConfig, GroupName, InitialDefaults, Setting, SettingOverrides};
 use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ impl KnownFleet {
         });
         // Only `apply` changes pools and inherited settings, so their live values are also the last applied ones.
         let applied = file.map(|_| Fleet {
-            groups: groups.collect_map(),
+            groups: groups.collect(),
             ..present.clone()
         });
         Self {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cfgserver_model::pools::{self, Pool, PoolConfig, PoolName, PoolServer, ServerName};
 use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::{closest, shell};
-use cfgserver_model::{CollectMap, GroupName, ValueChange};
+use cfgserver_model::{GroupName, ValueChange};
 use cfgserver_state::PoolChange;
 use cfgserver_state::proxies::{Fork, NETEASE_CANNOT_SPLIT, ServerShape};
 
@@ -173,7 +173,7 @@ fn refuse_older(draft: &mut FleetPlanDraft<'_>, pool: &Pool, proxies: &[String])
 }
 
 fn by_name(config: &PoolConfig) -> BTreeMap<&ServerName, &PoolServer> {
-    config.servers.iter().map(|server| (&server.name, server)).collect_map()
+    config.servers.iter().map(|server| (&server.name, server)).collect()
 }
 
 /// The part of a pool change that remaps keys, phrased for the error message.

@@ -1,6 +1,6 @@
 //! Exports the live fleet in the form of a fleet file.
 
-use cfgserver_model::{Address, CollectMap, Endpoint, Group, OrderBy, Setting, SettingOverrides, settings};
+use cfgserver_model::{Address, Endpoint, Group, Setting, SettingOverrides, settings};
 use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_state::{SettingSource, State};
 
@@ -27,18 +27,18 @@ pub fn current_fleet(state: &State) -> Fleet {
         zones,
         regions,
         defaults: without_secrets(state.defaults().cloned().unwrap_or_default()),
-        pools: pools.collect_map(),
+        pools: pools.collect(),
         pool_settings: passed_on
             .map(|pool| (pool.name.clone(), without_secrets(SettingOverrides::clone(&pool.own))))
-            .collect_map(),
-        groups: groups.collect_map(),
-        redis_clusters: clusters.collect_map(),
+            .collect(),
+        groups: groups.collect(),
+        redis_clusters: clusters.collect(),
         joined: state
             .joins()
             .pools
             .iter()
             .map(|(name, joined)| (name.clone(), joined.pools.clone()))
-            .collect_map(),
+            .collect(),
     }
 }
 
@@ -51,7 +51,7 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
         (listed.unwrap_or(usize::MAX), *address != group.primary, *address)
     };
     let mut instances: Vec<Address> = group.members.keys().copied().collect();
-    instances.order_by_key(place);
+    instances.sort_by_key(place);
     let config = settings::clamp_to_minimums(&group.config);
     let is_own = |setting: &Setting| group.own.has(settings::row(setting).name);
     let has_quorum = state.inherited_source(group, &settings::QUORUM) != SettingSource::BuiltIn;

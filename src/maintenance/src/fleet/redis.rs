@@ -8,7 +8,7 @@ use cfgserver_model::redis_settings::{
     new_disruptions,
 };
 use cfgserver_model::text::{count, count_are, count_with_verb, shell};
-use cfgserver_model::{Address, CachedInfo, CollectMap, Group, GroupName, RedisCluster, SettingOverrides, ValueChange};
+use cfgserver_model::{Address, CachedInfo, Group, GroupName, RedisCluster, SettingOverrides, ValueChange};
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::{RolloutOptions, SettingSource, State};
 
@@ -62,7 +62,7 @@ pub fn settings_to_query(state: &State, request: &FleetRequest) -> DesiredSettin
     let fleet = &request.fleet;
     let passed_on = std::iter::once(&fleet.defaults).chain(fleet.pool_settings.values());
     let own = fleet.groups.values().map(|group| &group.own);
-    let mut asked: DesiredSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect_map();
+    let mut asked: DesiredSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect();
     let present = state
         .defaults()
         .into_iter()
@@ -212,7 +212,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
         let values: DesiredSettings = wanted
             .iter()
             .map(|(name, (value, _))| ((*name).to_owned(), (*value).to_owned()))
-            .collect_map();
+            .collect();
         let Some(before) = draft.state.group(group.id) else {
             // A new group's current disruptions are unknown, so warn of all that its desired settings would cause.
             let value = |name: &str| values.get(redis_settings::find(name)?.name).cloned();

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use cfgserver_model::text::shell;
 use cfgserver_model::{
-    Address, ClockReading, ClusterNodeReport, GroupConfig, GroupMode, HostPort, InstanceConnectInfo, OrderBy,
-    RedisCluster, RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, SlotGoal, SlotOptions, ValueChange,
-    redis_settings, settings,
+    Address, ClockReading, ClusterNodeReport, GroupConfig, GroupMode, HostPort, InstanceConnectInfo, RedisCluster,
+    RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, SlotGoal, SlotOptions, ValueChange, redis_settings,
+    settings,
 };
 use cfgserver_protocol::FleetRequest;
 use cfgserver_redis_cluster::{ClusterInput, PlannedSlots, UNREAD_USERS, settings_warning, spare_blocker};
@@ -72,7 +72,7 @@ fn wanted<'a, 'b>(
         let has_any = named().any(|setting| settings::row(setting).is_secret);
         let kept = secrets.filter(|secret| settings::row(secret).is_secret && !has_any);
         let mut all: Vec<_> = wanted.settings.iter().chain(kept).cloned().collect();
-        all.order_by_key(|setting| settings::row(setting).name);
+        all.sort_by_key(|setting| settings::row(setting).name);
         (
             name,
             RedisClusterConfig {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, SettingSpec, TABLE};
 use cfgserver_model::{
-    CollectMap, Group, GroupConfig, GroupName, InitialDefaults, Setting, SettingOverrides, Timestamp, ValueChange,
+    Group, GroupConfig, GroupName, InitialDefaults, Setting, SettingOverrides, Timestamp, ValueChange,
 };
 use cfgserver_protocol::{Fleet, FleetRequest};
 use cfgserver_state::{AppliedGroup, OwnSettingsChange, State};
@@ -342,7 +342,7 @@ fn difference(wanted: &SettingOverrides, present: &SettingOverrides, initial: &I
         .filter(|(name, value)| present.redis.get(*name) != Some(value));
     SettingOverrides {
         settings: values.flatten().cloned().collect(),
-        redis: redis.map(|(name, value)| (name.clone(), value.clone())).collect_map(),
+        redis: redis.map(|(name, value)| (name.clone(), value.clone())).collect(),
     }
 }
 

@@ -13,8 +13,8 @@ use std::net::IpAddr;
 use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Address, ClockReading, DesiredPrimary, DesiredShardPrimary, GroupId, Instant, OrderBy, RedisClusterName,
-    ShardNumber, is_default,
+    Address, ClockReading, DesiredPrimary, DesiredShardPrimary, GroupId, Instant, RedisClusterName, ShardNumber,
+    is_default,
 };
 use cfgserver_protocol::BalanceRequest;
 use cfgserver_redis_cluster::ClusterInput;
@@ -216,7 +216,7 @@ impl BalancePlan {
         }
         let mut lines = Vec::new();
         let mut hosts: Vec<&HostChange> = self.hosts.iter().collect();
-        hosts.order_by_key(|host| std::cmp::Reverse(host.now));
+        hosts.sort_by_key(|host| std::cmp::Reverse(host.now));
         for HostChange { host, now, then } in hosts.iter().take(NAMED) {
             lines.push(format!("{host}: {} -> {then}", count(*now, "primary")));
         }

@@ -9,8 +9,7 @@ use cfgserver_failover::planner::{
     missing_keys, needs_upgrade, promotion_blocker, promotion_risk, select, stranded_replica,
 };
 use cfgserver_model::{
-    Address, ClockReading, CollectMap, Group, InstanceInfo, Instant, Member, MinimumProblem, OrderBy, Role, Sighting,
-    Verdict,
+    Address, ClockReading, Group, InstanceInfo, Instant, Member, MinimumProblem, Role, Sighting, Verdict,
 };
 use cfgserver_state::{BEFORE_PROMOTION, State};
 
@@ -111,7 +110,7 @@ impl<'a> GroupView<'a> {
             .iter()
             .map(|(address, why)| (*address, why.to_string()));
         let mut successors = Successors {
-            ineligible: unfit.collect_map(),
+            ineligible: unfit.collect(),
             ..Successors::default()
         };
         for address in selection.eligible {
@@ -125,7 +124,7 @@ impl<'a> GroupView<'a> {
             let reads = self.group.members.get(address).and_then(|member| member.reads.as_ref());
             reads.is_some_and(|reads| reads.is_active(self.times.wall) && *reads.reason == *BEFORE_PROMOTION)
         };
-        successors.eligible.order_by_key(|address| !is_chosen(address));
+        successors.eligible.sort_by_key(|address| !is_chosen(address));
         successors
     }
 

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Address, CollectMap, DurationMs, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, ShardNumber, SlotWork,
-    Timestamp, is_default,
+    Address, DurationMs, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, ShardNumber, SlotWork, Timestamp,
+    is_default,
 };
 use cfgserver_redis_cluster::{ClusterInput, ShardMovePurpose, describe_blockers, ranked_candidates};
 use cfgserver_state::State;
@@ -172,7 +172,7 @@ impl ClusterRow {
             .wishes
             .iter()
             .map(|(shard, wish)| (*shard, &wish.to))
-            .collect_map();
+            .collect();
         targets.extend(cluster.work.moving.iter().map(|moving| (moving.shard, &moving.to)));
         let mut work = Vec::from_iter(match targets.first_key_value() {
             Some((shard, to)) if targets.len() == 1 => {

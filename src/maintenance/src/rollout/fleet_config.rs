@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::redis_settings::{find, is_per_instance, is_secret};
-use cfgserver_model::{Address, CollectMap, GroupName, OrderBy};
+use cfgserver_model::{Address, GroupName};
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
@@ -70,7 +70,7 @@ impl ConfigSurvey {
     pub fn add(&mut self, place: &SurveyedInstance, settings: Vec<(String, String)>) {
         self.instances += 1;
         // Redis reports a setting under each of its aliases, so merge them to count it once.
-        let own: BTreeMap<String, String> = settings.into_iter().filter_map(readable).collect_map();
+        let own: BTreeMap<String, String> = settings.into_iter().filter_map(readable).collect();
         for (name, value) in own {
             let values = self.settings.entry(name).or_default();
             if values.len() == VALUES_MAX && !values.contains_key(&value) {
@@ -98,11 +98,11 @@ impl ConfigSurvey {
                 row.value = shown(&name, &value);
                 // Sort for a stable report: instances reply in any order.
                 row.places
-                    .order_by(|one, other| (&one.group, one.address).cmp(&(&other.group, other.address)));
+                    .sort_by(|one, other| (&one.group, one.address).cmp(&(&other.group, other.address)));
                 row
             };
             let mut values: Vec<ValueRow> = values.into_iter().map(value).collect();
-            values.order_by_key(|row| std::cmp::Reverse(row.instances));
+            values.sort_by_key(|row| std::cmp::Reverse(row.instances));
             SettingRow { name, values }
         };
         self.silent.sort();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cfgserver_model::redis_settings::{RedisSetting, find};
 use cfgserver_model::replies::QueryError;
-use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderBy};
+use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant};
 use cfgserver_state::State;
 
 use crate::rollout::{DesiredSettings, RolloutTarget};
@@ -77,7 +77,7 @@ impl ObservedSettings {
         };
         let mut differences: Vec<SettingMismatch> = wanted.iter().filter_map(difference).collect();
         // Set maxmemory last: lowering it evicts keys at once, so the new eviction policy must already be in effect.
-        differences.order_by_key(|one| one.setting.name == "maxmemory");
+        differences.sort_by_key(|one| one.setting.name == "maxmemory");
         differences
     }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, DurationMs, Group, GroupId, GroupName, InstanceConnectInfo, InstanceInfo, Instant, OrderBy, RedisCluster,
-    Role, RunId, ShardNumber, Sightings, Timestamp,
+    Address, DurationMs, Group, GroupId, GroupName, InstanceConnectInfo, InstanceInfo, Instant, RedisCluster, Role,
+    RunId, ShardNumber, Sightings, Timestamp,
 };
 use cfgserver_state::State;
 
@@ -100,7 +100,7 @@ impl RolloutTarget {
             Self::Group(group) => instances(group),
             Self::Shard(cluster, shard) => {
                 let mut nodes = Vec::from_iter(cluster.nodes.values().filter(|node| node.shard == *shard));
-                nodes.order_by_key(|node| (node.is_primary, node.address));
+                nodes.sort_by_key(|node| (node.is_primary, node.address));
                 let spares = cluster.spares().filter(|_| shard.is_none());
                 spares.chain(nodes.into_iter().map(|node| node.address)).collect()
             }

@@ -5,7 +5,6 @@ use std::sync::{Arc, LazyLock};
 
 use super::rule::{AclRuleError, AclVocabulary};
 use super::{AclRule, User, UserName};
-use crate::CollectMap;
 
 /// Maximum number of users, far more than any fleet needs. The whole set is cloned on each change.
 const USERS_MAX: usize = 4_096;
@@ -56,7 +55,7 @@ impl Users {
         let set = self.0.iter().map(|(name, user)| (name.clone(), user));
         std::iter::once((UserName::default(), self.default_user()))
             .chain(set)
-            .collect_map()
+            .collect()
     }
 
     /// Returns the explicitly configured users with their names.

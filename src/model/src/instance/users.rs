@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::CollectMap;
 use crate::access::PasswordHash;
 
 /// Stored in place of password hashes for a user that needs no password.
@@ -63,7 +62,7 @@ impl InstanceUsers {
             let rights = rights.map(str::to_owned).collect();
             (is_on && !passwords.is_empty()).then(|| (name.to_owned(), User { passwords, rights }))
         };
-        Self(lines.into_iter().filter_map(user).collect_map())
+        Self(lines.into_iter().filter_map(user).collect())
     }
 
     /// Returns the users of a Redis without ACLs, given its `requirepass`.

@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CollectMap, Network, NetworkError};
+use crate::{Network, NetworkError};
 
 /// The client address ranges that a pool's proxies serve, with their access rights. If empty, all
 /// clients are served.
@@ -178,7 +178,7 @@ impl PoolAllowlist {
             let addresses = range.first.to_bits()..=range.last().to_bits();
             addresses.map(move |address| (Ipv4Addr::from_bits(address), rights))
         });
-        all.collect_map()
+        all.collect()
     }
 
     /// Validates that BDRP can enforce this list: no conflicting overlaps, not too many addresses,

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::ValueChange;
 use crate::pools::{ClientRange, ClientRights, PoolConfig, PoolServer, ServerName};
-use crate::{CollectMap, ValueChange};
 
 /// Lists the values that differ between two configurations. If none does, reports a change in the
 /// order of the servers.
@@ -80,5 +80,5 @@ pub fn differences(before: &PoolConfig, after: &PoolConfig) -> Vec<ValueChange> 
 }
 
 fn by_name(config: &PoolConfig) -> BTreeMap<&ServerName, &PoolServer> {
-    config.servers.iter().map(|server| (&server.name, server)).collect_map()
+    config.servers.iter().map(|server| (&server.name, server)).collect()
 }

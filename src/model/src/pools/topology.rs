@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::pools::{PoolAllowlist, PoolName, ServerName};
 use crate::ring::RingConfig;
-use crate::{Address, CollectMap, GroupName, Network, Revision, is_default};
+use crate::{Address, GroupName, Network, Revision, is_default};
 
 /// The document by which a pool's proxies route requests. A version always identifies the same
 /// document on every node, so it contains only data that changes with the version: no host names,
@@ -99,7 +99,7 @@ impl TopologyReads {
         let servers = self.replicas.iter();
         servers
             .map(|(server, replicas)| (server.clone(), near(replicas)))
-            .collect_map()
+            .collect()
     }
 }
 

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::OrderBy;
-
 /// The value type of a Redis setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RedisValueKind {
@@ -191,7 +189,7 @@ fn save_points(text: &str) -> Option<String> {
         return None;
     };
     let mut pairs = pairs.to_vec();
-    pairs.order_by(|one, other| other.cmp(one));
+    pairs.sort_by(|one, other| other.cmp(one));
     pairs.dedup();
     let valid = pairs.iter().all(|[seconds, changes]| *seconds >= 1 && *changes >= 0);
     let pairs = pairs.iter().map(|[seconds, changes]| format!("{seconds} {changes}"));

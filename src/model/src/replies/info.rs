@@ -15,8 +15,8 @@ use std::sync::Arc;
 use crate::resp::info_fields;
 use crate::text::truncate;
 use crate::{
-    AckingReplicas, Address, AofState, CollectMap, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
-    MemorySizes, NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
+    AckingReplicas, Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
+    NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -413,7 +413,7 @@ pub fn keys_per_database(keyspace: &str) -> BTreeMap<u32, u64> {
         let (number, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
         Some((number.parse().ok()?, counts.split(',').next()?.parse().ok()?))
     };
-    keyspace.lines().filter_map(database).collect_map()
+    keyspace.lines().filter_map(database).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::replies::cluster::read_range;
 use crate::resp::Reply;
-use crate::{AtomicMigration, CollectMap, OrderBy, SlotSize};
+use crate::{AtomicMigration, SlotSize};
 
 fn items(reply: &Reply) -> &[Reply] {
     match reply {
@@ -54,7 +54,7 @@ pub fn parse_migrations(reply: &Reply) -> Vec<AtomicMigration> {
         Some((number("create_time"), migration))
     };
     let mut all: Vec<_> = items(reply).iter().filter_map(read).collect();
-    all.order_by_key(|(time, _)| std::cmp::Reverse(*time));
+    all.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
     all.into_iter().map(|(_, migration)| migration).collect()
 }
 
@@ -80,7 +80,7 @@ pub fn parse_libraries(reply: &Reply) -> BTreeMap<String, Bytes> {
         Reply::Bulk(code) => Some((one.value("library_name")?.as_text()?.to_owned(), code.clone())),
         _ => None,
     };
-    items(reply).iter().filter_map(read).collect_map()
+    items(reply).iter().filter_map(read).collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 #![allow(clippy::float_arithmetic, reason = "the proxies round in single precision")]
 
 use super::hash::md5_words;
-use crate::OrderBy;
 
 /// Points per server when all weights are equal. Each MD5 digest yields four.
 const POINTS_PER_SERVER: f32 = 160.0;
@@ -35,7 +34,7 @@ pub(super) fn points(servers: &[(&str, u32)]) -> Vec<Point> {
             points.extend(md5_words(text).map(|value| Point { value, server }));
         }
     }
-    points.order_by_key(|point| point.value);
+    points.sort_by_key(|point| point.value);
     points
 }
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::{
-    Address, CollectMap, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceSetup, InstanceSetups,
-    RequiredCommand,
+    Address, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceSetup, InstanceSetups, RequiredCommand,
 };
 
 /// The latest access check of each instance: denied commands and setup.
@@ -93,7 +92,7 @@ impl AccessChecks {
             members.filter(|(address, (login, _))| *login == InstanceConnectInfo::new(**address, &group.config));
         current
             .map(|(address, (_, refused))| (*address, refused.clone()))
-            .collect_map()
+            .collect()
     }
 
     /// Whether an instance denies what `confirming-replicas` needs.
@@ -118,6 +117,6 @@ impl AccessChecks {
             let users: BTreeSet<&str> = setup.users.as_ref()?.missing_from(primary.users.as_ref()?).collect();
             Some((*address, users.into_iter().map(str::to_owned).collect::<Vec<_>>()))
         });
-        lacking.filter(|(_, users)| !users.is_empty()).collect_map()
+        lacking.filter(|(_, users)| !users.is_empty()).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! `CFG EXPLAIN` on the leader: evaluates a group from the same input that the next plan would use.
 
 use cfgserver_failover::planner::{PlannerInput, VerdictsByNode};
-use cfgserver_model::{CollectMap, Group};
+use cfgserver_model::Group;
 use cfgserver_protocol::{WriteError, WriteReply};
 
 use crate::leader::leadership::Leader;
@@ -18,7 +18,7 @@ impl Leader {
             let mut votes = self.shared.votes();
             let votes = votes.of(self.term);
             let voice = |node| (node, votes.verdict_of(node, &key, now));
-            let voices: VerdictsByNode = state.electorate().map(voice).collect_map();
+            let voices: VerdictsByNode = state.electorate().map(voice).collect();
             (votes.tally(&key, state.electorate(), now), voices)
         };
         let input = PlannerInput {

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use cfgserver_model::replies::{ConnectionRefusal, LinkError, OrderError};
 use cfgserver_model::{
-    Address, CollectMap, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, SetupFault,
-    Sightings as _,
+    Address, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, SetupFault, Sightings as _,
 };
 use cfgserver_state::State;
 use futures_util::future::BoxFuture;
@@ -69,7 +68,7 @@ impl AccessCheckSchedule {
             let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
             ours.map(move |(address, _)| ((id, *address), group))
         });
-        let wanted = members.collect_map();
+        let wanted = members.collect::<BTreeMap<_, _>>();
         let known = self.targets.range((id, Address::MIN)..).map(|(place, _)| place);
         let known = known.take_while(|(group, _)| *group == id);
         let gone: Vec<InstanceKey> = known.filter(|place| !wanted.contains_key(place)).copied().collect();

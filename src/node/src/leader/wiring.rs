@@ -14,7 +14,7 @@ use cfgserver_maintenance::fleet::ObservedSentinels;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
-    HostName, InstanceAccess, InstanceConnectInfo, LossCount, MyId, NodeId, NodeLostWritesFile, OrderBy, OwnCluster,
+    HostName, InstanceAccess, InstanceConnectInfo, LossCount, MyId, NodeId, NodeLostWritesFile, OwnCluster,
     RequestedBy, Term,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
@@ -61,7 +61,7 @@ impl DnsResolver for SystemResolver {
         Box::pin(async move {
             let mut ips = net::resolve(host, limit).await.map_err(|error| error.to_string())?;
             ips.iter_mut().for_each(|ip| *ip = ip.to_canonical());
-            ips.order_by_key(IpAddr::is_ipv6);
+            ips.sort_by_key(IpAddr::is_ipv6);
             ips.dedup();
             Ok(ips)
         })

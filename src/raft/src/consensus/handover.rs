@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver_model::{NodeId, OrderBy, Term};
+use cfgserver_model::{NodeId, Term};
 use cfgserver_protocol::WriteError;
 use openraft::ServerState;
 use tracing::warn;
@@ -153,6 +153,6 @@ impl ConsensusCore {
 pub(super) fn successors(me: NodeId, metrics: &Metrics) -> Vec<NodeId> {
     let mut voters: Vec<_> = metrics.membership_config.voter_ids().filter(|id| *id != me).collect();
     let rank = |id| (answered(metrics, id, RECENT_ACK), matched(metrics, id), id);
-    voters.order_by_key(|id| std::cmp::Reverse(rank(*id)));
+    voters.sort_by_key(|id| std::cmp::Reverse(rank(*id)));
     voters
 }

@@ -1,12 +1,13 @@
 //! Background tasks of a Raft node: leadership and failure tracking, membership, readiness,
 //! elections, disk space and peer pings.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_io::watchdog::Pulse;
-use cfgserver_model::{CollectMap, InitialDefaults, Instant, NodeId, ProtectionWish};
+use cfgserver_model::{InitialDefaults, Instant, NodeId, ProtectionWish};
 use cfgserver_state::{Command, LEVEL, PROTECTION_LEVEL};
 use futures_util::future::{BoxFuture, join_all};
 use openraft::ServerState;
@@ -114,7 +115,9 @@ impl ConsensusCore {
 
     fn note_members(&self, metrics: &Metrics) {
         let members = metrics.membership_config.nodes();
-        let incarnations = members.map(|(id, node)| (*id, node.incarnation.clone())).collect_map();
+        let incarnations = members
+            .map(|(id, node)| (*id, node.incarnation.clone()))
+            .collect::<BTreeMap<_, _>>();
         self.local
             .set_nodes(incarnations, self.feed.state().header().removed.clone());
         let is_member = |id| metrics.membership_config.get_node(&id).is_some();

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use cfgserver_model::{CollectMap, Node, NodeId, NodeRole, RequestedBy, Timestamp};
+use cfgserver_model::{Node, NodeId, NodeRole, RequestedBy, Timestamp};
 use cfgserver_state::backup::Backup;
 use cfgserver_state::{State, apply};
 use openraft::vote::RaftLeaderId;
@@ -115,14 +115,14 @@ fn read(store: &dyn Store) -> io::Result<(NodeIdentity, SurvivorData)> {
             }
         }
     }
-    let nodes: BTreeMap<NodeId, Node> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect_map();
+    let nodes: BTreeMap<NodeId, Node> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
     let node = nodes.get(&identity.node_id).cloned().unwrap_or_default();
     let others = nodes.into_iter().filter(|(id, _)| *id != identity.node_id);
     let left = SurvivorData {
         state,
         last: last.ok_or_else(none)?,
         node,
-        others: others.map(|(id, node)| (id, node.address)).collect_map(),
+        others: others.map(|(id, node)| (id, node.address)).collect(),
         unconfirmed,
     };
     Ok((identity, left))

@@ -13,8 +13,7 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::locks::Checked;
 use cfgserver_model::release::Release;
 use cfgserver_model::{
-    CollectMap, DurationMs, InitialDefaults, Instant, Node, NodeId, NodeProtection, NodeRole, NodeWarnings,
-    RequestedBy, Term,
+    DurationMs, InitialDefaults, Instant, Node, NodeId, NodeProtection, NodeRole, NodeWarnings, RequestedBy, Term,
 };
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
@@ -362,5 +361,5 @@ pub(super) fn nodes_of(metrics: &Metrics) -> BTreeMap<NodeId, Node> {
             };
             (*id, node)
         })
-        .collect_map()
+        .collect()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::text::{count, count_are, data_size, format_duration, shell};
 use cfgserver_model::{
-    Address, ClusterNodeId, CollectMap, DesiredShardPrimary, DurationMs, NodeReachability, ObservedClusterNode,
+    Address, ClusterNodeId, DesiredShardPrimary, DurationMs, NodeReachability, ObservedClusterNode,
     RedisClusterRecovery, ShardNumber, Timestamp,
 };
 
@@ -289,7 +289,7 @@ impl ClusterPreflight<'_> {
             .nodes
             .iter()
             .filter_map(|(id, node)| Some((id.clone(), node.unreachable_ms()?)));
-        let own: BTreeMap<ClusterNodeId, DurationMs> = own.collect_map();
+        let own: BTreeMap<ClusterNodeId, DurationMs> = own.collect();
         let needed_ms = 2 * picture.node_timeout_ms;
         let (mut voters, mut reports, mut shortest_ms) = (0, 0, DurationMs::MAX);
         for node in input.state.electorate() {

@@ -4,8 +4,6 @@
 //! surplus and deficit are equal, which minimises the amount moved. Slots are taken consecutively,
 //! so that ranges stay whole.
 
-use cfgserver_model::OrderBy;
-
 /// Shards are balanced while none exceeds this percentage of the emptiest one.
 const EVEN_PERCENT: u64 = 110;
 /// The target of a plan, tighter than `EVEN_PERCENT` because sizes are estimates and data grows.
@@ -56,9 +54,9 @@ impl SlotOwners {
         // Move the heaviest slots first: one that exceeds the tolerance band fits only while a shard is far below it.
         let is_wide = |slot: &usize| weights[*slot] > high - low;
         let (mut order, narrow): (Vec<usize>, Vec<usize>) = movable.iter().partition(|slot| is_wide(slot));
-        order.order_by_key(|slot| std::cmp::Reverse(weights[*slot]));
+        order.sort_by_key(|slot| std::cmp::Reverse(weights[*slot]));
         order.extend(narrow);
-        order.order_by_key(|slot| self.of_slot[*slot]);
+        order.sort_by_key(|slot| self.of_slot[*slot]);
         let mut taker: Option<usize> = None;
         for slot in order {
             let (Some(giver), weight) = (self.of_slot[slot], weights[slot]) else {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, ClusterNodeId, ClusterNodeReport, JoiningNode, OrderBy, ShardNumber, SlotPlan};
+use cfgserver_model::{Address, ClusterNodeId, ClusterNodeReport, JoiningNode, ShardNumber, SlotPlan};
 use cfgserver_state::Zones;
 
 use crate::{ClusterInput, settings_warning, spare_blocker};
@@ -244,7 +244,7 @@ pub(super) fn surplus(input: &ClusterInput<'_>, shard: ShardNumber, wanted: usiz
     let mut hosts = Vec::from_iter(picture.primary(shard).map(|(_, node)| node.address.ip));
     let mut left = Vec::from_iter(picture.replicas(shard));
     for _ in 0..wanted.min(left.len()) {
-        left.order_by_key(|(id, node)| {
+        left.sort_by_key(|(id, node)| {
             let host = node.address.ip;
             let shares_zone = hosts.iter().any(|other| zones.of_ip(*other) == zones.of_ip(host));
             let is_in_sync = picture.in_sync_replicas(shard).any(|(copy, _)| copy == *id);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::text::{count, data_size, format_duration};
 use cfgserver_model::{
-    Address, BalanceMetric, ClusterNodeId, ClusterNodeReport, MigrationOptions, OrderBy, RedisClusterSnapshot, Shard,
+    Address, BalanceMetric, ClusterNodeId, ClusterNodeReport, MigrationOptions, RedisClusterSnapshot, Shard,
     ShardNumber, SlotGoal, SlotMove, SlotPlan, SlotRoute, SlotSize, SlotSizes, SlotWork, Slots,
 };
 
@@ -181,7 +181,7 @@ impl<'a> SlotPlanner<'a> {
         };
         let turn = |side: usize| named.iter().position(|shard| Some(*shard) == self.sides[side].number);
         let mut by_size = Vec::from_iter(0..present);
-        by_size.order_by_key(|side| (turn(*side).unwrap_or(usize::MAX), totals[*side], Reverse(*side)));
+        by_size.sort_by_key(|side| (turn(*side).unwrap_or(usize::MAX), totals[*side], Reverse(*side)));
         for side in by_size.into_iter().take(present.saturating_sub(shards)) {
             owners.leaves[side] = true;
         }
@@ -311,7 +311,7 @@ impl<'a> SlotPlanner<'a> {
             // Move slots with a high load per byte first: they balance the most for the least data.
             let sum = |weights: &[u64]| weights.iter().copied().map(u128::from).sum::<u128>();
             let (load, bytes) = (sum(&weights), sum(&self.weights(BalanceMetric::Memory)));
-            full.order_by_key(|slot| {
+            full.sort_by_key(|slot| {
                 u128::from(weights[*slot]) * bytes < 2 * load * u128::from(self.sizes[*slot].bytes)
             });
         }

@@ -6,8 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use cfgserver_model::CollectMap;
-
 use super::flights::InFlightUnit;
 use crate::batch::ExpiryLookup;
 use crate::noter::LOOKUP_KEYS_MAX;
@@ -69,7 +67,7 @@ impl ExpiryTimes {
     pub(super) fn on_answer(&mut self, number: u64, times: &[KeyExpiry]) {
         if let Some((keys, last)) = self.open.take_if(|_| number == self.number) {
             let times = keys.into_iter().zip(times.iter().copied());
-            self.times = times.filter(|(_, time)| *time != KeyExpiry::MISSING).collect_map();
+            self.times = times.filter(|(_, time)| *time != KeyExpiry::MISSING).collect();
             self.covered = last;
         }
     }

@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use cfgserver_model::CollectMap;
 use cfgserver_model::pools::UNSETTLED_SET_KEY;
 use cfgserver_model::writes::MemberType;
 
@@ -260,7 +259,7 @@ impl UnsettledKeys {
     /// of them are big.
     pub(super) fn order_big(&mut self) {
         let keys = self.stages.keys().filter(|key| self.awaits_copy(key));
-        self.tries = keys.map(|key| (key.clone(), BIG_TRIES)).collect_map();
+        self.tries = keys.map(|key| (key.clone(), BIG_TRIES)).collect();
         self.ordered = self.big.keys().filter(|key| self.is_big(key)).cloned().collect();
     }
 

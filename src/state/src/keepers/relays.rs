@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, DurationMs, Fork, Group, GroupConfig, GroupName, Instant, OrderBy, RunId, Switch, Timestamp, is_default,
+    Address, DurationMs, Fork, Group, GroupConfig, GroupName, Instant, RunId, Switch, Timestamp, is_default,
 };
 use serde::{Deserialize, Serialize};
 
@@ -266,7 +266,7 @@ pub fn add_counts(all: &mut BTreeMap<String, u64>, more: &BTreeMap<String, u64>)
 /// Merges `more` into `all`, keeping only the newest examples.
 pub fn add_examples(all: &mut Vec<KeyExample>, more: impl IntoIterator<Item = KeyExample>) {
     all.extend(more);
-    all.order_by_key(|example| std::cmp::Reverse(example.at));
+    all.sort_by_key(|example| std::cmp::Reverse(example.at));
     all.truncate(EXAMPLES_MAX);
 }
 

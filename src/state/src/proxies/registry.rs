@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Address, CollectMap, DurationMs, Instant, NodeId, Revision, Term};
+use cfgserver_model::{Address, DurationMs, Instant, NodeId, Revision, Term};
 use serde::{Deserialize, Serialize};
 
 use super::{UnroutedReason, UnroutedServer};
@@ -255,7 +255,9 @@ impl ProxyRegistry {
                 .copied()
                 .unwrap_or(now)
         };
-        let behind_since = behind.map(|(name, _)| (name.clone(), since(name))).collect_map();
+        let behind_since = behind
+            .map(|(name, _)| (name.clone(), since(name)))
+            .collect::<BTreeMap<_, _>>();
         let has_restarted = |(versions, _): &(BTreeMap<PoolName, Revision>, Instant)| {
             let has_waited = before.is_some_and(|known| known.report.state == ProxyState::Waits);
             report.state == ProxyState::Runs && (has_waited || *versions != report.pools)
@@ -332,7 +334,7 @@ impl ProxyRegistry {
                     .filter(|ms| *ms >= AGENT_TIMEOUT_MS || known.report.refused)?;
                 Some((address.clone(), ms))
             });
-        silent.collect_map()
+        silent.collect()
     }
 
     /// Returns the running proxies that read from a replica, each with whether it can read from the primary instead.
@@ -344,7 +346,7 @@ impl ProxyRegistry {
             .filter(|(_, known)| known.report.state != ProxyState::Fails);
         running
             .filter_map(|(address, known)| Some((address.clone(), *known.report.routing.reads.get(&replica)?)))
-            .collect_map()
+            .collect()
     }
 
     /// Returns the proxies that would stay with a primary if it moved, each with the server that tracks no group.
@@ -355,7 +357,7 @@ impl ProxyRegistry {
             let server = known.report.routing.unrouted.iter().find(is_pinned)?;
             Some((address.clone(), server.server.clone()))
         };
-        self.proxies.iter().filter_map(pinned).collect_map()
+        self.proxies.iter().filter_map(pinned).collect()
     }
 
     /// Whether an agent may restart its proxy now; if so, a restart slot is reserved. A proxy that

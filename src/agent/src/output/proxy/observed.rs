@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_client::pending_file::{self, Signature};
-use cfgserver_model::{Address, CollectMap, DurationMs, Instant};
+use cfgserver_model::{Address, DurationMs, Instant};
 use tracing::warn;
 
 use super::ManagedProxy;
@@ -82,13 +82,13 @@ impl Observed {
     /// Takes the wrong instances that the proxy is connected to. Returns whether a restart may help.
     fn see_connections(&mut self, wrong: &BTreeSet<Address>, now: Instant) -> bool {
         let since = |address: &Address| (*address, self.wrong_since.get(address).copied().unwrap_or(now));
-        self.wrong_since = wrong.iter().map(since).collect_map();
+        self.wrong_since = wrong.iter().map(since).collect();
         let lasting = self
             .wrong_since
             .iter()
             .filter(|(_, since)| now.since(**since) >= STRAY_MS);
         let strays = lasting.filter_map(|(address, _)| Some((self.candidates.get(address)?.clone(), *address)));
-        self.strays = strays.collect_map();
+        self.strays = strays.collect();
         let known = self.restarted_for.len();
         self.restarted_for.extend(self.strays.values());
         self.restarted_for.len() > known

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cfgserver_model::OrderBy;
 use cfgserver_model::pools::Pool;
 use cfgserver_state::{Regions, Zones};
 use serde::Serialize;
@@ -84,7 +83,7 @@ fn named(name: &impl ToString, load: Load) -> NamedLoad {
 /// Returns the top `few` items, ranked by `by`.
 fn most<T, K: Ord>(things: impl Iterator<Item = (T, Load)>, few: usize, by: fn(&Load) -> K) -> Vec<(T, Load)> {
     let mut things = Vec::from_iter(things);
-    things.order_by_key(|(_, load)| Reverse(by(load)));
+    things.sort_by_key(|(_, load)| Reverse(by(load)));
     things.truncate(few);
     things
 }
@@ -150,7 +149,7 @@ impl LoadHistory {
         });
         let mut busiest = most(pools, POOLS_LISTED, |load| load.requests_per_second);
         // Sort by name: rows in load order would change places with every sample.
-        busiest.order_by_key(|((pool, _), _)| &pool.name);
+        busiest.sort_by_key(|((pool, _), _)| &pool.name);
         let rows = busiest.into_iter().map(|((pool, servers), load)| PoolLoad {
             name: pool.name.to_string(),
             load,

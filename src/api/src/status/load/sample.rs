@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, CollectMap, DurationMs, InstanceInfo, Instant};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant};
 use cfgserver_state::State;
 
 use super::curve::{LoadSeries, minute};
@@ -117,7 +117,7 @@ impl LoadHistory {
         };
         round.add(&mut self.groups, groups, usize::MAX);
         round.add(&mut self.redis_clusters, clusters, usize::MAX);
-        round.add(&mut self.hosts, hosts.collect_map(), HOSTS_WITH_HOUR);
+        round.add(&mut self.hosts, hosts.collect(), HOSTS_WITH_HOUR);
         (self.sampled, self.samples, self.counters) = (Some((first, now)), round.earlier + 1, sample.counters);
     }
 }

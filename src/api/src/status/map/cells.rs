@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_model::{
-    Address, Group, OrderBy, RedisCluster, RedisClusterSnapshot, ShardNumber, Sighting, Verdict, is_default,
-};
+use cfgserver_model::{Address, Group, RedisCluster, RedisClusterSnapshot, ShardNumber, Sighting, Verdict, is_default};
 use cfgserver_state::{Regions, State, Zones};
 use serde::{Serialize, Serializer};
 
@@ -88,7 +86,7 @@ pub(super) fn hosts<'a>(sources: &StatusInput<'a>) -> (BTreeMap<IpAddr, MapHost<
         cells.extend(nodes(cluster, &picture));
         suspects.extend(Suspect::of_redis_cluster(cluster.name.as_str(), &picture));
     }
-    cells.order_by_key(|cell| cell.address);
+    cells.sort_by_key(|cell| cell.address);
     let (zones, mut hosts) = (Zones::of(state), BTreeMap::new());
     for cell in cells {
         let host = cell.address.ip;

@@ -4,7 +4,7 @@ use cfgserver_maintenance::planned_work::STUCK_AFTER_MS;
 use cfgserver_model::macros::named_enum;
 use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{
-    ClusterNodeId, ClusterSettings, DurationMs, GroupMode, NodeReachability, ObservedClusterNode, OrderBy, ShardNumber,
+    ClusterNodeId, ClusterSettings, DurationMs, GroupMode, NodeReachability, ObservedClusterNode, ShardNumber,
 };
 use cfgserver_redis_cluster::{
     ClusterInput, choose_spare, misdirected_replicas, readdressed_nodes, spare_blocker, way_out,
@@ -73,7 +73,7 @@ pub(super) fn collect_findings(sources: &StatusInput<'_>, input: &ClusterInput<'
     places::add(&mut found);
     found.outsiders();
     found.settings();
-    found.problems.order_by_key(|(problem, _)| *problem);
+    found.problems.sort_by_key(|(problem, _)| *problem);
     let problems = found.problems.into_iter().map(|(_, finding)| finding);
     (problems.collect(), found.notes)
 }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_agent::proxy_file::FilePool;
+use cfgserver_model::Address;
 use cfgserver_model::pools::{PoolName, ServerName};
-use cfgserver_model::{Address, CollectMap};
 
 use super::ProxyFile;
 use super::servers::{AddressRelation, ServerIndex};
@@ -80,7 +80,7 @@ impl<'f> PoolDefinition<'f> {
             .servers
             .iter()
             .filter_map(|server| Some((ServerName::new(&server.ring_name()).ok()?, address(server)?)));
-        let servers: BTreeMap<ServerName, Address> = servers.collect_map();
+        let servers: BTreeMap<ServerName, Address> = servers.collect();
         let is_complete = !servers.is_empty() && servers.len() == pool.servers.len();
         let has_reads = pool.servers.iter().any(|server| !server.replicas.is_empty());
         let are_replicas = servers.values().all(|address| known.is_replica(*address));

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use cfgserver_agent::proxy_file::ProxyServer;
 use cfgserver_model::pools::{PoolConfig, PoolName, ServerName};
-use cfgserver_model::{Address, CollectMap, GroupName, InstanceInfo, Role};
+use cfgserver_model::{Address, GroupName, InstanceInfo, Role};
 use cfgserver_protocol::Fleet;
 
 /// Inputs of a proxy import other than the proxy files: existing groups, DNS results and `INFO`
@@ -81,7 +81,7 @@ pub(super) struct ServerIndex<'a> {
 
 impl<'a> ServerIndex<'a> {
     pub(super) fn new(known: &'a ImportContext) -> Self {
-        let groups = known.groups().collect_map();
+        let groups = known.groups().collect::<BTreeMap<_, _>>();
         Self { known, groups }
     }
 

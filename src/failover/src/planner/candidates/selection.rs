@@ -10,8 +10,7 @@ use std::sync::Arc;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::format_duration;
 use cfgserver_model::{
-    Address, CollectMap, DurabilityCheck, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp,
-    Verdict,
+    Address, DurabilityCheck, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict,
 };
 
 use crate::planner::adopt::primary_as_replica;
@@ -151,7 +150,7 @@ impl Selection {
         self.ineligible
             .iter()
             .map(|(address, unfit)| (*address, unfit.to_string().into()))
-            .collect_map()
+            .collect()
     }
 }
 

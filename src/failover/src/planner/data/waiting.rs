@@ -2,9 +2,7 @@
 //! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown. A replica that was away when the primary
 //! failed may lack more than is known, so it can also give a primary with files the time to start.
 
-use cfgserver_model::{
-    Address, DurationMs, InstanceInfo, Instant, Member, OrderBy, Role, Sighting, Timestamp, Verdict,
-};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, Member, Role, Sighting, Timestamp, Verdict};
 
 use crate::planner::SelectionPurpose;
 use crate::planner::data::age::{self, Gap};
@@ -69,7 +67,7 @@ fn lacking_writes(
     };
     let mut awaited = Vec::from_iter(others(builder, replica).filter(has_more).map(|(address, _)| *address));
     awaited.retain(|address| purpose != SelectionPurpose::Emptied || *address != group.primary);
-    awaited.order_by_key(|address| *address != group.primary);
+    awaited.sort_by_key(|address| *address != group.primary);
     let on = *awaited.first()?;
     // An operator who forces a failover or gives up a region accepts as much lag as Sentinel would.
     let is_asked = purpose == SelectionPurpose::Forced || builder.input.is_taken_over();

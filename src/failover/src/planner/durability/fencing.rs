@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, CollectMap, Durability, DurabilityCheck, DurationMs, Failover, InstanceInfo, Instant, MinimumProblem,
-    Role, WriteMinimum,
+    Address, Durability, DurabilityCheck, DurationMs, Failover, InstanceInfo, Instant, MinimumProblem, Role,
+    WriteMinimum,
 };
 
 use super::upkeep::last_result;
@@ -70,7 +70,7 @@ pub(super) fn unlinked_at(
         .group
         .replicas()
         .filter_map(|(address, _)| since(address))
-        .collect_map()
+        .collect()
 }
 
 /// Reads the replicas of a primary whose port is closed, so that its lease runs out during down-after, not after it.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, CollectMap, Durability, DurationMs, InstanceInfo, Instant, MinimumProblem, Role, RunId, WriteMinimum,
+    Address, Durability, DurationMs, InstanceInfo, Instant, MinimumProblem, Role, RunId, WriteMinimum,
 };
 use cfgserver_state::Command;
 
@@ -111,7 +111,7 @@ pub(super) fn present_at(
         .confirmers
         .keys()
         .map(|address| (*address, at(address).unwrap_or(builder.now)))
-        .collect_map()
+        .collect()
 }
 
 /// Returns the last INFO on a member's order connection, and when it was read, if that connection is idle. Otherwise opens it.
@@ -274,7 +274,7 @@ pub(super) fn barrier(builder: &PlanBuilder<'_>, record: &Durability, watch: &Du
             .iter()
             .filter(|(address, _)| stays(address))
             .map(process)
-            .collect_map(),
+            .collect(),
         unidentified: unidentified(&primary),
         ..record.clone()
     };

@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{
-    Address, CollectMap, DurationMs, Failover, FailoverKind, FailoverStage, GroupMode, InstanceInfo, Instant,
-    ReconfStep, Role,
+    Address, DurationMs, Failover, FailoverKind, FailoverStage, GroupMode, InstanceInfo, Instant, ReconfStep, Role,
 };
 use cfgserver_state::Command;
 
@@ -49,7 +48,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &B
     let steps: BTreeMap<Address, ReconfStep> = steps
         .iter()
         .map(|(address, step)| (*address, now_at(address, *step)))
-        .collect_map();
+        .collect();
     // Repoint nothing while the new primary is suspect: a replica with more data would lose it in the resync.
     if builder.group.config.mode == GroupMode::Manage && !returned_primary::is_suspected(builder) {
         reconfigure_old_primary(builder, failover, &steps);

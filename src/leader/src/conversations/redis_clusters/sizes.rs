@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cfgserver_model::replies::{parse_slot_stats, reply_as_u64};
 use cfgserver_model::resp::{Reply, info_fields};
 use cfgserver_model::{
-    Address, BalanceMetric, DurationMs, NotableSlots, OrderBy, RedisClusterSnapshot, SlotSize, SlotSizes, Slots,
+    Address, BalanceMetric, DurationMs, NotableSlots, RedisClusterSnapshot, SlotSize, SlotSizes, Slots,
 };
 
 use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused};
@@ -135,7 +135,7 @@ async fn add_samples(
     let counts = count_keys(calls, address, slots).await?.0;
     // Sample the smallest slots first, so that their unused share of the budget goes to the larger ones.
     let mut parts = Vec::from_iter(&counts);
-    parts.order_by_key(|(_, keys)| **keys);
+    parts.sort_by_key(|(_, keys)| **keys);
     let (mut left, mut wanted, mut sampled) = (budget, Vec::new(), SlotSizes::new());
     let mut exact_bytes = EXACT_SHARD_BYTES;
     for (place, (part, keys)) in parts.iter().enumerate() {
@@ -174,7 +174,7 @@ async fn measure_whole(
         .iter_mut()
         .flat_map(|((_, database), keys)| keys.iter_mut().map(|key| (*database, key)));
     let mut keys = Vec::from_iter(keys.filter(|(_, (_, bytes))| EXACT_KEY_BYTES.contains(bytes)));
-    keys.order_by_key(|(database, _)| *database);
+    keys.sort_by_key(|(database, _)| *database);
     let mut rest = keys.as_mut_slice();
     while let Some((database, _)) = rest.first().filter(|_| *budget > 0) {
         // Limit the bytes measured per pipeline: the node serves no other client while it executes one.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::replies::parse_libraries;
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{CollectMap, MigrationRate, SlotBatch, Slots};
+use cfgserver_model::{MigrationRate, SlotBatch, Slots};
 use cfgserver_redis_cluster::{big_key_bytes, eviction_blocker, format_blocker, free_memory, memory_blocker};
 
 use super::calls::{Database, SlotJobError, command_with_args, in_database, of_database, refusal, refused};
@@ -83,7 +83,7 @@ impl SlotRun<'_> {
             if let Some(why) = replies.iter().find_map(refusal) {
                 return Err(refused(address, "FUNCTION LIST", why));
             }
-            libraries.push(replies.iter().flat_map(parse_libraries).collect_map());
+            libraries.push(replies.iter().flat_map(parse_libraries).collect::<BTreeMap<_, _>>());
         }
         let [giver, taker] = [from, to].map(|place| self.primaries.nodes[place].0);
         for (name, code) in &libraries[0] {

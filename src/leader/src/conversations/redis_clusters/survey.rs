@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{
-    ClusterNodeId, CollectMap, DurationMs, GroupConfig, Instant, NotableSlots, ObservedClusterNode,
-    RedisClusterSnapshot,
+    ClusterNodeId, DurationMs, GroupConfig, Instant, NotableSlots, ObservedClusterNode, RedisClusterSnapshot,
 };
 
 use super::calls::{SlotClient, SlotConnectionCache};
@@ -93,6 +92,6 @@ impl SlotSurvey {
     pub(super) fn found(&self) -> BTreeMap<ClusterNodeId, NotableSlots> {
         let all = self.primaries.iter();
         all.filter_map(|(id, surveyed)| Some((id.clone(), surveyed.found?)))
-            .collect_map()
+            .collect()
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_failover::planner::FleetLookup;
-use cfgserver_model::{Address, CollectMap, ShardNumber};
+use cfgserver_model::{Address, ShardNumber};
 use cfgserver_redis_cluster::{ClusterInput, ShardMovePurpose, ranked_candidates};
 use cfgserver_state::Zones;
 
@@ -35,7 +35,7 @@ pub fn spread_shards(input: &ClusterInput<'_>) -> BTreeMap<ShardNumber, Address>
         .for_each(|shard| *counts.entry(shard.primary.ip).or_default() += 1);
     let (moved, _) = spread(&movable, counts, |host| zones.of_ip(host));
     let place = |shard: &Movable<_>| moved.get(&shard.group).map_or(shard.primary, |(_, to)| *to);
-    movable.iter().map(|shard| (shard.group, place(shard))).collect_map()
+    movable.iter().map(|shard| (shard.group, place(shard))).collect()
 }
 
 /// Returns the shards at their evenly spread addresses, each with the alternatives that keep its

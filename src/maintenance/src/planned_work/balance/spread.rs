@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, CollectMap};
+use cfgserver_model::Address;
 
 /// A group, or a shard, whose primary can move.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub(super) fn spread<'a, K: Ord + Clone>(
         movable,
         places: movable.iter().map(|group| group.primary).collect(),
         on: BTreeMap::new(),
-        zones: counts.keys().map(|host| (*host, zone(*host))).collect_map(),
+        zones: counts.keys().map(|host| (*host, zone(*host))).collect(),
         in_zones: BTreeMap::new(),
         counts,
     };
@@ -65,7 +65,7 @@ pub(super) fn spread<'a, K: Ord + Clone>(
     let places = movable.iter().zip(hosts.places);
     let moved = places.filter(|(group, place)| group.primary != *place);
     let moved = moved.map(|(group, place)| (group.group.clone(), (group.primary, place)));
-    (moved.collect_map(), hosts.counts)
+    (moved.collect(), hosts.counts)
 }
 
 impl<K> SpreadState<'_, K> {

@@ -8,7 +8,7 @@ use std::fmt;
 
 use cfgserver_model::replies::{is_permission_error, setting_value};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Group, GroupConfig, InstanceUsers, OrderBy, Password, ReplicationLogin};
+use cfgserver_model::{Address, Group, GroupConfig, InstanceUsers, Password, ReplicationLogin};
 
 /// The ACL user of clients that name no other.
 const DEFAULT_USER: &str = "default";
@@ -291,7 +291,7 @@ pub(super) fn admission<'a>(
     };
     let mut users: Vec<(&String, &String)> = primary.users.iter().flatten().filter(differs).collect();
     // Change the default user last: cfgserver itself may be logged in as that user.
-    users.order_by_key(|(name, _)| *name == DEFAULT_USER);
+    users.sort_by_key(|(name, _)| *name == DEFAULT_USER);
     if let Some(refusal) = newcomer.refuses_users.as_ref().filter(|_| !users.is_empty()) {
         let names: Vec<&str> = users.iter().map(|(name, _)| name.as_str()).collect();
         faults.push(format!(

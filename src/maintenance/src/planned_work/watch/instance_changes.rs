@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use cfgserver_failover::planner::{self, FleetLookup};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::text::{count, shell};
-use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, MissingKeys, OrderBy, Role, Verdict};
+use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, MissingKeys, Role, Verdict};
 use cfgserver_state::{HalfData, MembersChange};
 
 use super::pace::ResyncRate;
@@ -395,7 +395,7 @@ impl PlannedWorkReconciler {
         }
         sources.extend(sources.is_empty().then_some(group.primary));
         // Prefer a source in the same region, so that the full resync does not cross the link between regions.
-        sources.order_by_key(|source| {
+        sources.sort_by_key(|source| {
             FleetLookup::region(fleet.state, *source) != FleetLookup::region(fleet.state, address)
         });
         let is_free = |address: &Address| busy.get(&address.ip).is_none_or(|owner| *owner == group.id);

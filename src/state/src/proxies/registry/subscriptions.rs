@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{CollectMap, Instant, NodeId};
+use cfgserver_model::{Instant, NodeId};
 
 use super::{ProxyRegistry, RegisteredProxy};
 use crate::proxies::{Fork, ProxyReport, ProxyState, Subscriber, Subscribers};
@@ -106,7 +106,7 @@ impl ProxyRegistry {
             unknown.filter(|known| known.hides_its_ring(pool) && !matched.contains(known.report.address.as_str()));
         let mut names = unknown
             .filter_map(|known| Some((known.name(), known.fork()?)))
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         let missing = self.missing.values().flatten();
         let missing = missing.filter(|one| one.kind == Fork::Bdrp && !one.has_agent);
         names.extend(missing.map(|one| (one.host.clone(), one.kind)));
@@ -126,13 +126,13 @@ impl ProxyRegistry {
         let agents = agents.filter(|known| !known.is_sentinel_aware() && known.report.pools.contains_key(pool));
         agents
             .filter_map(|known| Some((known.report.address.clone(), known.fork()?)))
-            .collect_map()
+            .collect()
     }
 
     /// Returns the subscribers of each node, including those that it had when it died.
     pub fn subscribers(&self, now: Instant) -> Subscribers {
         let matched = self.subscriptions_of_agents(now);
-        let mut all: Subscribers = self.reporting.iter().map(|node| (*node, BTreeSet::new())).collect_map();
+        let mut all: Subscribers = self.reporting.iter().map(|node| (*node, BTreeSet::new())).collect();
         all.extend(self.missing.clone());
         for known in self.proxies.values().filter(|known| known.is_sentinel_aware()) {
             let Some(kind) = known.fork() else { continue };

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::{lock, watch};
-use cfgserver_model::{Address, CollectMap, DurationMs, Instant, Revision};
+use cfgserver_model::{Address, DurationMs, Instant, Revision};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -127,7 +127,7 @@ impl NamedServers {
             let ip = held.copied().unwrap_or(address.ip);
             Some((name, Address { ip, ..address }))
         });
-        self.places = known.filter(|(name, _)| present.names().contains(name)).collect_map();
+        self.places = known.filter(|(name, _)| present.names().contains(name)).collect();
     }
 
     pub(super) fn fall_back(&mut self, fault: String) {
@@ -171,7 +171,10 @@ impl NamedServers {
     ) {
         let (mut places, mut servers, mut others) = (NameTargets::new(), ServerNames::new(), PoolInstances::new());
         let known = std::mem::take(&mut self.bindings);
-        let rings = planned.pools().map(|pool| (pool, ring(pool))).collect_map();
+        let rings = planned
+            .pools()
+            .map(|pool| (pool, ring(pool)))
+            .collect::<BTreeMap<_, _>>();
         self.other_ports.clear();
         let namer = HostNamer::new(planned, &self.hosts.id);
         let decided = groups
@@ -227,7 +230,7 @@ impl NamedServers {
         };
         self.layout = Layout {
             listen: planned.listen().unwrap_or_default().to_owned(),
-            pools: planned.pools().map(pool).collect_map(),
+            pools: planned.pools().map(pool).collect(),
             unnamed: unnamed.filter_map(ProxyServer::primary).collect(),
         };
         self.servers = servers;
@@ -343,5 +346,5 @@ fn name_of(namer: &HostNamer<'_>, server: &ProxyServer) -> Option<(String, Addre
 }
 
 fn meanings<'a>(places: impl Iterator<Item = (&'a String, &'a Address)>) -> BTreeMap<String, IpAddr> {
-    places.map(|(name, address)| (name.clone(), address.ip)).collect_map()
+    places.map(|(name, address)| (name.clone(), address.ip)).collect()
 }
