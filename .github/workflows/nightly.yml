@@ -29,7 +29,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 300
     container:
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       # The tests create network namespaces, and keep their files in /dev/shm.
       options: --privileged --init --shm-size 4g
     steps:
