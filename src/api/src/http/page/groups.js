@@ -4,12 +4,13 @@ import { h, link, state, table, time } from './elements.js';
 import { map } from './node.js';
 import { HEALTH, address, hostOf, span } from './words.js';
 
+/** @type {Record<string, string>} */
 const LEVEL = { ok: 'good', 'one-copy': 'warn', 'no-primary': 'bad', unknown: 'warn' };
 const ROWS = 40;
 
 /**
  * @typedef {{ 'at-ms': number, from: string, automatic: boolean }} LastSwitch
- * @typedef {{ name: string, health: string, primary: string, reason: string, 'down-ms': number | null, servers?: string[],
+ * @typedef {{ name: string, health: keyof typeof HEALTH, primary: string, reason: string, 'down-ms': number | null, servers?: string[],
  *   problems?: (string | { kind: string })[], 'last-switch'?: LastSwitch }} Group A list has only the kinds of the problems.
  */
 
