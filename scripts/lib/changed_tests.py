@@ -49,7 +49,7 @@ AFFECTS = {
     **{rf"tests/it/{folder}[/.]": {folder} | users_of(folder) for folder in FOLDERS},
 }
 # Crates whose tests compare the manual with the code.
-READ_THE_MANUAL = {"cfgserver-api", "cfgserver-cli", "cfgserver-ctl", "cfgserver-model", "cfgserver-node"}
+READ_THE_MANUAL = {"cfgserver-api", "cfgserver-cli", "cfgserver-ctl", "cfgserver-failover", "cfgserver-model", "cfgserver-node"}
 # These hold for every part of the program.
 ALWAYS = {"tools::(interface|leaks|log_fields|logins|other_servers|released_state|sources|tables)", "core::fuzzed::the_corpus"}
 

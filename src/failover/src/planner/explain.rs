@@ -2,6 +2,8 @@
 //!
 //! Decides nothing itself, but calls the same functions as the planner.
 
+pub(super) mod advice;
+
 use std::collections::BTreeMap;
 
 use cfgserver_model::text::{count, format_loss, format_loss_with_verdict, shell};
@@ -11,13 +13,18 @@ use cfgserver_model::{
 };
 use cfgserver_protocol::VoteVerdict;
 
-use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
-use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::ended_primary;
-use crate::planner::safety::returning_link::awaits_primary_until;
-use crate::planner::{
-    FailoverBlocker, PlannerInput, PlannerState, failover_blocker, has_the_only_keys, recovery_advice,
-};
+use crate::planner::case::Case;
+use crate::planner::explain::advice::recovery_advice;
+use crate::planner::facts::group::Facts;
+use crate::planner::facts::sync_source::has_the_only_keys;
+use crate::planner::input::PlannerInput;
+use crate::planner::rules::blockers::{FailoverBlocker, failover_blocker};
+use crate::planner::rules::ended_primary;
+use crate::planner::rules::purpose::SelectionPurpose;
+use crate::planner::rules::returning_link::awaits_primary_until;
+use crate::planner::rules::selection::{Selection, select};
+use crate::planner::state::PlannerState;
+use crate::planner::state::watches::LastDecision;
 
 /// Each electorate node's vote about the primary; `None` if it has no fresh one.
 pub type VerdictsByNode = BTreeMap<NodeId, Option<VoteVerdict>>;
@@ -45,6 +52,7 @@ pub fn explain(
     if let Some(held) = held(input, &selection) {
         lines.push(format!("held back: {held}"));
     }
+    lines.extend(memory.last_decision.as_deref().map(|last| decision(last, now)));
     lines.push(votes(input, voices));
     if let Some(voices) = voices {
         lines.extend(voices.iter().map(|(node, voice)| of_node(input, *node, *voice)));
@@ -71,6 +79,16 @@ pub fn explain(
     lines.extend(group.switches.last().map(|switch| last_switch(input, switch)));
     lines.extend(group.lost.as_ref().map(|lost| lost_writes(input, lost)));
     lines
+}
+
+/// Names the cases by which the leader is deciding, or has last decided.
+fn decision(last: &LastDecision, now: Instant) -> String {
+    let (cases, since) = (Case::join(&last.cases), span(now.since(last.at)));
+    if last.is_over {
+        format!("last decision, {since} ago: {cases}")
+    } else {
+        format!("decision, for {since}: {cases}")
+    }
 }
 
 /// Returns why an automatic failover is blocked. A missing candidate is reported before the brake,
@@ -124,15 +142,15 @@ fn is_primary_loading(input: &PlannerInput<'_>) -> bool {
 
 /// Says when a primary whose process has ended is replaced, once the nodes agree on that.
 fn early_attempt(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Option<String> {
-    let builder = PlanBuilder::new(input, memory, now);
-    let due = ended_primary::due_at(&builder)?;
+    let facts = Facts::new(input, memory, now);
+    let due = ended_primary::due_at(&facts)?;
     if now < due {
         return Some(format!(
             "in {}, if a replica was connected to the end",
             span(due.since(now))
         ));
     }
-    Some(match ended_primary::doubt(&builder) {
+    Some(match ended_primary::doubt(&facts).map(|doubt| doubt.outcome) {
         None => "at once".to_owned(),
         Some(doubt) if is_primary_loading(input) => format!("none while the primary loads, because {doubt}"),
         Some(doubt) => format!("after down-after-milliseconds, because {doubt}"),

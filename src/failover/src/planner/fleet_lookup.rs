@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, AnnounceMode, GroupId, GroupName, Revision, RunId, Timestamp};
+use cfgserver_model::{Address, AnnounceMode, Group, GroupId, GroupName, Membership, Revision, RunId, Timestamp};
 use cfgserver_state::{ChangedValue, HistoryEvent, ObjectKind, Regions, State, Zones};
-
-use crate::planner::AddressHolder;
 
 /// The planner's read-only access to other groups and fleet-wide settings.
 pub trait FleetLookup {
@@ -206,5 +204,22 @@ impl FleetLookup for State {
 
     fn naming(&self) -> AnnounceMode {
         self.header().shared.naming()
+    }
+}
+
+/// The record that holds an address.
+pub enum AddressHolder<'a> {
+    /// A member of this group.
+    Group(&'a Group),
+    /// An instance that is joining a group, or has left it through planned work.
+    Outsider(&'a Membership),
+}
+
+impl<'a> AddressHolder<'a> {
+    pub(crate) fn of(state: &'a State, address: Address) -> Option<Self> {
+        match state.group_at(address) {
+            Some(group) => Some(Self::Group(group)),
+            None => Some(Self::Outsider(state.membership(state.joining_or_left_group(address)?)?)),
+        }
     }
 }

@@ -8,7 +8,7 @@ use cfgserver_model::{
 };
 
 use crate::detection::Tally;
-use crate::planner::{FleetLookup, is_promoted_in_remote_region};
+use crate::planner::fleet_lookup::FleetLookup;
 
 /// A Down instance counts as still responding if it replied within this time. It gets a request
 /// every second.
@@ -30,27 +30,28 @@ pub struct PlannerInput<'a> {
 
 impl PlannerInput<'_> {
     /// Whether enough nodes vote Down, and no majority sees the same primary Up.
-    pub(super) fn outage_agreed(&self) -> bool {
+    pub(crate) fn outage_agreed(&self) -> bool {
         let is_agreed = self.tally.down >= self.group.config.quorum;
         let is_outvoted = || self.tally.down.saturating_mul(2) > self.tally.electorate && self.is_taken_over();
         (is_agreed || is_outvoted()) && !self.seen_up_by_majority()
     }
 
-    /// Whether the quorum, and at least a majority, sees the primary Down or its process ended.
-    pub(super) fn end_agreed(&self) -> bool {
+    /// Whether the quorum, and at least a majority, sees the primary Down or its process ended. A node that sees only the end
+    /// counts here, but not for [`Self::outage_agreed`]: its down-after has not passed yet.
+    pub(crate) fn end_agreed(&self) -> bool {
         let votes = self.tally.failing();
         votes >= self.group.config.quorum && votes.saturating_mul(2) > self.tally.electorate
     }
 
     /// Whether operators have declared the primary's region lost. After losing most nodes, fewer
     /// than the quorum may be left.
-    pub(super) fn is_taken_over(&self) -> bool {
+    pub(crate) fn is_taken_over(&self) -> bool {
         let primary = self.group.primary;
         self.fleet.taken_over_by(primary, self.times.log).is_some()
     }
 
     /// Returns the time since this node's last sign of life from the primary, if it is down or its process has ended.
-    pub(super) fn silent_ms(&self, now: Instant) -> Option<DurationMs> {
+    pub(crate) fn silent_ms(&self, now: Instant) -> Option<DurationMs> {
         let seen = self.sightings.get(&self.group.primary)?;
         let served_at = seen.continuity.served_at.filter(|_| self.primary_is_vacant());
         let last_sign = seen.last_alive_at().or(served_at)?;
@@ -58,26 +59,26 @@ impl PlannerInput<'_> {
     }
 
     /// Whether the process of the primary is known to have ended: its port is closed, or another process has it.
-    pub(super) fn primary_is_gone(&self) -> bool {
+    pub(crate) fn primary_is_gone(&self) -> bool {
         let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
         seen.zip(member).is_some_and(|(seen, member)| seen.shows_end_of(member))
     }
 
     /// Whether the process of the primary has ended, and no other one serves at its address yet.
-    pub(super) fn primary_is_vacant(&self) -> bool {
+    pub(crate) fn primary_is_vacant(&self) -> bool {
         let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
         seen.zip(member).is_some_and(|(seen, member)| seen.is_vacant(member))
     }
 
     /// Whether a majority sees the primary Up, or has not missed it for down-after yet.
-    pub(super) fn seen_up_by_majority(&self) -> bool {
+    pub(crate) fn seen_up_by_majority(&self) -> bool {
         self.tally.not_down().saturating_mul(2) > self.tally.electorate
     }
 
     /// Whether an instance can be reconfigured: it replies to INFO, whatever it replies to PING. A
     /// primary that cannot save its data fails PING and is therefore Down, but clients keep writing
     /// to it until it is made a replica.
-    pub(super) fn accepts_commands(&self, address: Address, now: Instant) -> bool {
+    pub(crate) fn accepts_commands(&self, address: Address, now: Instant) -> bool {
         self.sightings.get(&address).is_some_and(|seen| match seen.verdict {
             Verdict::Up => true,
             Verdict::Unknown => false,
@@ -89,24 +90,18 @@ impl PlannerInput<'_> {
         })
     }
 
-    /// Whether a member was promoted externally in another region, or replicates from one that was.
-    /// Both are left alone.
-    pub(super) fn is_in_remote_promotion(&self, address: Address, info: &InstanceInfo) -> bool {
-        let is_promoted = |address, info: &InstanceInfo| {
-            is_promoted_in_remote_region(self.group, self.fleet, address, info, self.times.log)
-        };
-        let followed = self.group.upstream_replica(info);
-        let source = followed.and_then(|followed| Some((followed, self.sightings.get(&followed)?.last_info.as_ref()?)));
-        is_promoted(address, info) || source.is_some_and(|(followed, info)| is_promoted(followed, info))
-    }
-
     /// Returns an instance's INFO with the host names of members replaced by their addresses.
-    pub(super) fn with_resolved_names(&self, info: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
+    pub(crate) fn with_resolved_names(&self, info: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
         self.group.canonicalize_info(&info).map_or(info, Arc::new)
     }
 
+    /// Whether automatic failover is off now.
+    pub(crate) fn is_failover_off(&self) -> bool {
+        self.group.config.automatic.is_off(self.times.wall)
+    }
+
     /// Whether any node sees the primary Down. Rejected credentials of this node do not count.
-    pub(super) fn any_node_sees_down(&self) -> bool {
+    pub(crate) fn any_node_sees_down(&self) -> bool {
         let own = self.sightings.get(&self.group.primary);
         self.tally.down > 0 || own.is_some_and(|sighting| sighting.verdict.is_down() && !sighting.locked_out)
     }

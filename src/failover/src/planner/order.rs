@@ -5,12 +5,16 @@ use std::fmt;
 use cfgserver_model::{Address, DurationMs, Host, HostName, InstanceInfo, Instant, NodeId, Role, RunId};
 use cfgserver_state::Command;
 
+use crate::planner::case::Case;
+
 /// The next actions for a group, and when to plan again if nothing changes before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailoverPlan {
     /// Actions, in the order in which to start them.
     pub actions: Vec<Action>,
     pub wake_at: Option<Instant>,
+    /// The cases of the rules that have decided about the primary: its problem first, then the remedy. Empty for a healthy group.
+    pub cases: Vec<Case>,
     /// Describes a forbidden action that was planned and dropped. This is a planner bug and is
     /// logged as an error. The node keeps running, since the next leader would plan the same.
     pub defect: Option<String>,
@@ -121,7 +125,7 @@ impl Order {
     }
 
     /// Whether the order closes the client connections of an instance that is not the primary.
-    pub(super) fn sends_clients_away(&self) -> bool {
+    pub(crate) fn sends_clients_away(&self) -> bool {
         matches!(
             self,
             Self::CloseClients

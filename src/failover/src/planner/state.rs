@@ -4,125 +4,125 @@
 //! Volatile: a new leader starts with an empty state and continues from the committed stage (*the
 //! log is enough*). So nothing here may be needed for safety; it only avoids repeated actions.
 
+pub(super) mod watches;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::replies::is_temporary_error;
 use cfgserver_model::{
-    Address, DurationMs, Epoch, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Group, GroupConfig, Host,
-    InstanceInfo, Instant, Revision, Role, RunId, StartFence, Verdict, VoteKey,
+    Address, DurationMs, Epoch, Group, GroupConfig, Host, InstanceInfo, Instant, Revision, RunId, StartFence, Verdict,
+    VoteKey,
 };
-use cfgserver_state::Command;
 
-use crate::planner::data::freshness::SIMULTANEOUS_MS;
-use crate::planner::durability::DurabilityWatch;
-use crate::planner::host_names::{self, HostLookup, ResolvedHost};
-use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::ended_primary::EndedPrimary;
-use crate::planner::safety::returned_primary::SuspectPrimary;
-use crate::planner::stages::no_failover;
-use crate::planner::stranded_clients::StrandedClients;
-use crate::planner::{Action, Order, PlannerInput, bridges, keepers, maintenance, repair};
+use crate::planner::durations::SIMULTANEOUS_MS;
+use crate::planner::input::PlannerInput;
+use crate::planner::order::{FailoverPlan, Order};
+use crate::planner::state::watches::{
+    DurabilityWatch, EndedPrimary, HostLookup, LastDecision, ResolvedHost, StrandedClients, SuspectPrimary,
+};
 
 /// Backoff before an order is repeated.
-pub(super) const ORDER_RETRY_MS: DurationMs = 200;
+pub(crate) const ORDER_RETRY_MS: DurationMs = 200;
 
 /// One leader's volatile planning state for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlannerState {
     /// When this node began to lead, or first saw the group as leader.
-    pub(super) took_over_at: Instant,
+    pub(crate) took_over_at: Instant,
     /// The key of the votes, and since when this leader collects them.
-    pub(super) collected: Option<(VoteKey, Instant)>,
+    pub(crate) collected: Option<(VoteKey, Instant)>,
     /// Since when no majority sees the primary Up.
-    pub(super) undisputed_at: Option<Instant>,
+    pub(crate) undisputed_at: Option<Instant>,
     /// Since when any node sees the primary Down.
-    pub(super) alarm_at: Option<Instant>,
+    pub(crate) alarm_at: Option<Instant>,
     /// Since when enough nodes agree that the primary is down.
-    pub(super) agreed_at: Option<Instant>,
+    pub(crate) agreed_at: Option<Instant>,
     /// When the probe was last asked for fresh INFO.
-    pub(super) info_asked_at: Option<Instant>,
+    pub(crate) info_asked_at: Option<Instant>,
     /// Set while the primary may have less data than its replicas.
-    pub(super) suspect_primary: Option<SuspectPrimary>,
+    pub(crate) suspect_primary: Option<SuspectPrimary>,
     /// Set while the primary's process has ended, and no other one serves at its address.
-    pub(super) ended_primary: Option<Box<EndedPrimary>>,
+    pub(crate) ended_primary: Option<Box<EndedPrimary>>,
     /// When the primary went down; kept until the process that came back is recorded.
-    pub(super) lost_at: Option<Instant>,
+    pub(crate) lost_at: Option<Instant>,
     /// The primary, and since when it reports `role:slave`.
-    pub(super) demoted: Option<(Address, Instant)>,
+    pub(crate) demoted: Option<(Address, Instant)>,
     /// Since when an automatic failover is due, but switched off.
-    held_back_at: Option<Instant>,
+    pub(crate) held_back_at: Option<Instant>,
     /// Since when a member is seen with the wrong role or primary.
-    pub(super) wrong_since: BTreeMap<Address, Instant>,
+    pub(crate) wrong_since: BTreeMap<Address, Instant>,
     /// What this leader did in the open failover.
-    pub(super) attempt: Option<FailoverAttempt>,
+    pub(crate) attempt: Option<FailoverAttempt>,
     /// The epoch that this leader is opening, or has opened.
-    pub(super) opening: Option<Epoch>,
+    pub(crate) opening: Option<Epoch>,
     /// The primary whose writes this leader has paused.
-    pub(super) paused: Option<PausedPrimary>,
-    pub(super) links: BTreeMap<Address, OrderLinkState>,
+    pub(crate) paused: Option<PausedPrimary>,
+    pub(crate) links: BTreeMap<Address, OrderLinkState>,
     /// The last order to each instance.
-    pub(super) orders: BTreeMap<Address, SentOrder>,
+    pub(crate) orders: BTreeMap<Address, SentOrder>,
     /// Failed orders that are not repeated before the given time. `orders` cannot pace two that alternate, because each replaces the other.
-    order_backoffs: Vec<(Address, Order, Instant)>,
+    pub(crate) order_backoffs: Vec<(Address, Order, Instant)>,
     /// When members were last repaired.
-    pub(super) repaired_at: BTreeMap<Address, Instant>,
+    pub(crate) repaired_at: BTreeMap<Address, Instant>,
     /// When replicas could not connect to their keeper.
-    pub(super) keeper_refused_at: BTreeMap<Address, Instant>,
+    pub(crate) keeper_refused_at: BTreeMap<Address, Instant>,
     /// When replicas were sent back to the primary, because they could not connect to their bridge.
-    pub(super) bridge_refused_at: BTreeMap<Address, Instant>,
+    pub(crate) bridge_refused_at: BTreeMap<Address, Instant>,
     /// Members that have been Down, with the time they recovered; `None` while they are still Down.
-    pub(super) back_at: BTreeMap<Address, Option<Instant>>,
+    pub(crate) back_at: BTreeMap<Address, Option<Instant>>,
     /// Candidates whose promotion failed, and which are excluded for a while.
-    pub(super) failed_candidates: BTreeMap<Address, FailedCandidate>,
+    pub(crate) failed_candidates: BTreeMap<Address, FailedCandidate>,
     /// The last process of each member whose loss was reported. The group's record keeps only the last report.
-    pub(super) reported: BTreeMap<Address, RunId>,
+    pub(crate) reported: BTreeMap<Address, RunId>,
     /// The last switch, and when this leader first saw it.
-    pub(super) switch_known: Option<(Revision, Instant)>,
+    pub(crate) switch_known: Option<(Revision, Instant)>,
     /// Set while clients may still be connected to a former primary.
-    pub(super) stranded_clients: Option<Box<StrandedClients>>,
-    pub(super) lookups: BTreeMap<(Host, u16), HostLookup>,
+    pub(crate) stranded_clients: Option<Box<StrandedClients>>,
+    pub(crate) lookups: BTreeMap<(Host, u16), HostLookup>,
     /// When leadership was last offered to another node.
-    pub(super) offered_at: Option<Instant>,
+    pub(crate) offered_at: Option<Instant>,
     /// The members at the last [`PlannerState::observe`].
-    members: BTreeSet<Address>,
+    pub(crate) members: BTreeSet<Address>,
     /// The instances that were joining, or had left through planned work, at the last `observe`.
-    outsiders: BTreeSet<Address>,
+    pub(crate) outsiders: BTreeSet<Address>,
     /// An INFO from before this moment may still list an instance that was forgotten.
-    pub(super) forgotten_until: Option<Instant>,
+    pub(crate) forgotten_until: Option<Instant>,
     /// Set while the group has `confirming-replicas`.
-    pub(super) durability: Option<Box<DurabilityWatch>>,
+    pub(crate) durability: Option<Box<DurabilityWatch>>,
     /// Orders from before this time were planned under `confirming-replicas`, and so have rewritten no file.
-    pub(super) durability_ended_at: Instant,
+    pub(crate) durability_ended_at: Instant,
+    /// For `CFG EXPLAIN`, and so that each decision is logged once.
+    pub(crate) last_decision: Option<Box<LastDecision>>,
 }
 
 /// The stage of the open failover, and when this leader first saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FailoverAttempt {
-    pub(super) epoch: Epoch,
-    pub(super) promoting: bool,
-    pub(super) entered_at: Instant,
+pub(crate) struct FailoverAttempt {
+    pub(crate) epoch: Epoch,
+    pub(crate) promoting: bool,
+    pub(crate) entered_at: Instant,
     /// This leader opened the failover, so it knows whether Promote was sent.
-    pub(super) mine: bool,
-    pub(super) promote_sent: bool,
+    pub(crate) mine: bool,
+    pub(crate) promote_sent: bool,
     /// `promote_sent` before the last order, in case that turns out not to have been sent.
-    pub(super) sent_before: bool,
+    pub(crate) sent_before: bool,
 }
 
 /// A primary whose writes are paused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PausedPrimary {
-    pub(super) address: Address,
-    pub(super) run_id: RunId,
+pub(crate) struct PausedPrimary {
+    pub(crate) address: Address,
+    pub(crate) run_id: RunId,
     /// When this leader paused the writes; `None` if a former leader may have done so.
-    pub(super) since: Option<Instant>,
+    pub(crate) since: Option<Instant>,
     /// The primary's replication offset when it confirmed the pause.
-    pub(super) offset: Option<u64>,
+    pub(crate) offset: Option<u64>,
 }
 
 /// The last known state of the order connection to an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum OrderLinkState {
+pub(crate) enum OrderLinkState {
     Opening,
     Open {
         info: Arc<InstanceInfo>,
@@ -142,7 +142,7 @@ impl OrderLinkState {
 
     /// Returns when a failed connection is reopened. From then on the failure is too old to say
     /// anything about the instance.
-    pub(super) fn retry_at(&self) -> Option<Instant> {
+    pub(crate) fn retry_at(&self) -> Option<Instant> {
         match self {
             Self::Failed { at, .. } => Some(at.plus(Self::RETRY_MS)),
             Self::Opening | Self::Open { .. } => None,
@@ -152,13 +152,13 @@ impl OrderLinkState {
 
 /// An order that was sent, and its reply once there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SentOrder {
-    pub(super) order: Order,
-    pub(super) run_id: RunId,
-    pub(super) at: Instant,
+pub(crate) struct SentOrder {
+    pub(crate) order: Order,
+    pub(crate) run_id: RunId,
+    pub(crate) at: Instant,
     /// The failover of the order; `None` for a repair or the end of a pause.
-    pub(super) epoch: Option<Epoch>,
-    pub(super) answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFailure>>,
+    pub(crate) epoch: Option<Epoch>,
+    pub(crate) answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFailure>>,
 }
 
 /// Why an order failed, or why its effect is unknown.
@@ -179,17 +179,17 @@ pub enum OrderFailure {
 
 impl OrderFailure {
     /// Whether the instance has refused the order, and would do so again.
-    pub(super) fn is_lasting_refusal(&self) -> bool {
+    pub(crate) fn is_lasting_refusal(&self) -> bool {
         matches!(self, Self::Refused(text) if !is_temporary_error(text))
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FailedCandidate {
-    pub(super) run_id: RunId,
-    pub(super) until: Instant,
-    pub(super) times: u32,
-    pub(super) why: Arc<str>,
+pub(crate) struct FailedCandidate {
+    pub(crate) run_id: RunId,
+    pub(crate) until: Instant,
+    pub(crate) times: u32,
+    pub(crate) why: Arc<str>,
 }
 
 /// Why an order connection could not be opened, or broke.
@@ -201,14 +201,6 @@ pub enum OrderLinkError {
 }
 
 impl PlannerState {
-    /// How long a candidate is excluded after its first failure; doubles with each one.
-    const LEFT_OUT_MS: DurationMs = 5_000;
-    /// Maximum number of times that the exclusion doubles.
-    const LEFT_OUT_DOUBLINGS_MAX: u32 = 6;
-
-    /// Lookups that were not repeated for this long are forgotten.
-    const LOOKUP_MS: DurationMs = 60_000;
-
     /// Creates the state of a leader that has just taken over.
     pub fn new(now: Instant) -> Self {
         Self {
@@ -229,86 +221,21 @@ impl PlannerState {
         self.held_back_at
     }
 
-    /// Updates since when each tracked condition has held. Must be called before each plan;
-    /// repeated calls change nothing.
-    pub fn observe(&mut self, input: &PlannerInput<'_>, now: Instant) {
-        since(&mut self.undisputed_at, !input.seen_up_by_majority(), now);
-        since(&mut self.alarm_at, input.any_node_sees_down(), now);
-        since(&mut self.agreed_at, input.outage_agreed(), now);
-        self.observe_primary_data(input, now);
-        self.observe_loss(input);
-        self.observe_down(input, now);
-        let key = input.group.vote_key();
-        if self.collected.as_ref().is_none_or(|(known, _)| *known != key) {
-            self.collected = Some((key, now));
-        }
-        self.observe_stage(input, now);
-        self.ended_primary = EndedPrimary::observe(&PlanBuilder::new(input, self, now));
-        self.stranded_clients = StrandedClients::observe(&PlanBuilder::new(input, self, now));
-        let switched = input.group.switches.last().map(|last| last.revision);
-        if self.switch_known.map(|(revision, _)| revision) != switched {
-            self.switch_known = switched.map(|revision| (revision, now));
-        }
-        self.observe_demotion(input, now);
-        let demoted = self
-            .demoted
-            .is_some_and(|(_, since)| now.since(since) >= no_failover::DEMOTED_MS);
-        let is_held_back = maintenance::blocks_failover(input, demoted || self.emptied_at().is_some());
-        since(&mut self.held_back_at, is_held_back, now);
-        repair::observe(input, &self.orders, &mut self.wrong_since, now);
-        let refused = keepers::refused(input, &self.wrong_since, now);
-        self.keeper_refused_at.extend(refused.map(|address| (address, now)));
-        let known = |address: &Address| input.group.members.contains_key(address);
-        self.observe_forgotten(input, now);
-        self.links.retain(|address, _| known(address));
-        // Forget the pause of an instance that has left the group: it expires automatically.
-        self.paused = self.paused.take().filter(|paused| known(&paused.address));
-        self.orders.retain(|address, _| known(address));
-        self.order_backoffs.retain(|(_, _, until)| now < *until);
-        let lost = input.group.lost.as_ref();
-        self.reported
-            .extend(lost.and_then(|lost| Some((lost.instance, lost.run_id.clone()?))));
-        self.reported.retain(|address, _| known(address));
-        self.failed_candidates.retain(|address, _| known(address));
-        // Clear the repair backoff of a member that became the primary, so that its next repair is not delayed.
-        let is_replica = |address: &Address| known(address) && *address != input.group.primary;
-        self.repaired_at.retain(|address, _| is_replica(address));
-        self.bridge_refused_at.retain(|address, _| known(address));
-        let recent = |lookup: &HostLookup| lookup.in_flight || now.since(lookup.asked_at) < Self::LOOKUP_MS;
-        self.lookups.retain(|_, lookup| recent(lookup));
-        if self.durability.is_some() && !input.group.manages_minimum() {
-            self.durability_ended_at = now.plus(1);
-        }
-        self.durability = DurabilityWatch::observe(&PlanBuilder::new(input, self, now));
-    }
-
-    /// Updates the suspicion that the primary has lost data. INFO on the order connection may show
-    /// a new process before the probe does.
-    fn observe_primary_data(&mut self, input: &PlannerInput<'_>, now: Instant) {
-        let newest = self.latest_info(input, input.group.primary).map(|(info, _)| info);
-        let known = self.suspect_primary.take();
-        // With `confirming-replicas`, `recovery` decides about a restarted primary.
-        let newest = newest.filter(|_| !input.group.manages_minimum());
-        self.suspect_primary = newest.and_then(|info| SuspectPrimary::observe(known, input, &info, now));
+    /// Whether a plan decides something that the plans before it have not, so that its cases should be logged.
+    pub fn is_new_decision(&self, plan: &FailoverPlan) -> bool {
+        let is_known = |last: &LastDecision| !last.is_over && last.cases == plan.cases;
+        !plan.cases.is_empty() && !self.last_decision.as_deref().is_some_and(is_known)
     }
 
     /// Returns when the primary was found to have restarted without its data.
-    pub(super) fn emptied_at(&self) -> Option<Instant> {
+    pub(crate) fn emptied_at(&self) -> Option<Instant> {
         let emptied = self.suspect_primary.as_ref().filter(|returned| returned.is_emptied);
         emptied.map(|returned| returned.at)
     }
 
-    fn observe_demotion(&mut self, input: &PlannerInput<'_>, now: Instant) {
-        let primary = input.group.primary;
-        let newest = self.latest_info(input, primary);
-        let demoted = newest.is_some_and(|(info, _)| info.role == Role::Replica);
-        let known = self.demoted.filter(|(address, _)| *address == primary);
-        self.demoted = demoted.then(|| known.unwrap_or((primary, now)));
-    }
-
     /// Returns an instance's latest INFO. A replica's link is reported as down if that of its
     /// bridge is.
-    pub(super) fn latest_info(
+    pub(crate) fn latest_info(
         &self,
         input: &PlannerInput<'_>,
         address: Address,
@@ -346,79 +273,7 @@ impl PlannerState {
         newest.map(|(info, at)| (input.with_resolved_names(facts_of(info)), at))
     }
 
-    fn observe_stage(&mut self, input: &PlannerInput<'_>, now: Instant) {
-        let Some(failover) = &input.group.failover else {
-            self.attempt = None;
-            return;
-        };
-        let promoting = failover.stage == FailoverStage::Promote;
-        let same = |attempt: &FailoverAttempt| attempt.epoch == failover.epoch && attempt.promoting == promoting;
-        if self.attempt.as_ref().is_some_and(same) {
-            return;
-        }
-        let mine = self.opening == Some(failover.epoch);
-        if !mine {
-            self.assume_pause(failover);
-        }
-        self.attempt = Some(FailoverAttempt {
-            epoch: failover.epoch,
-            promoting,
-            entered_at: now,
-            mine,
-            promote_sent: false,
-            sent_before: false,
-        });
-    }
-
-    /// Assumes that a former leader paused the old primary of a coordinated failover: the pause must be ended.
-    fn assume_pause(&mut self, failover: &Failover) {
-        if failover.kind != FailoverKind::Coordinated || self.paused.is_some() {
-            return;
-        }
-        self.paused = failover.old_run_id.clone().map(|run_id| PausedPrimary {
-            address: failover.old_primary,
-            run_id,
-            since: None,
-            offset: None,
-        });
-    }
-
-    /// Records that the executor has started an action.
-    pub fn on_action_started(&mut self, input: &PlannerInput<'_>, action: &Action, now: Instant) {
-        match action {
-            Action::Propose(Command::OpenFailover { .. } | Command::OpenSplit { .. }) => {
-                self.opening = Some(input.group.epoch + 1)
-            }
-            Action::Propose(Command::AbortFailover { fault, .. }) => self.record_failed_candidate(input, fault, now),
-            Action::Propose(Command::Repaired { member, .. }) => {
-                self.orders.remove(member);
-                self.repaired_at.insert(*member, now);
-            }
-            Action::Propose(_) => {}
-            Action::OpenLink(address) => {
-                self.links.insert(*address, OrderLinkState::Opening);
-            }
-            Action::ReadInfo(address) => {
-                if let Some(OrderLinkState::Open { reading, .. }) = self.links.get_mut(address) {
-                    *reading = true;
-                }
-                if let Some(watch) = self.durability.as_mut().filter(|_| *address == input.group.primary) {
-                    watch.polled_at = now;
-                }
-            }
-            Action::ResolveHost { host, port, .. } => self.lookup_started(input, host, *port, now),
-            Action::RefreshInfo => self.info_asked_at = Some(now),
-            Action::HandOver(_) => self.offered_at = Some(now),
-            Action::Order { address, run_id, order } => {
-                if bridges::sends_back(input, *address, order) {
-                    self.bridge_refused_at.insert(*address, now);
-                }
-                self.ordered(*address, run_id, order, now);
-            }
-        }
-    }
-
-    fn ordered(&mut self, address: Address, run_id: &RunId, order: &Order, now: Instant) {
+    pub(crate) fn ordered(&mut self, address: Address, run_id: &RunId, order: &Order, now: Instant) {
         match order {
             Order::Promote => {
                 if let Some(attempt) = &mut self.attempt {
@@ -545,7 +400,7 @@ impl PlannerState {
     }
 
     /// Returns when an order that has just failed may be repeated, even if others have followed it.
-    pub(super) fn backoff_until(&self, address: Address, order: &Order) -> Option<Instant> {
+    pub(crate) fn backoff_until(&self, address: Address, order: &Order) -> Option<Instant> {
         let mut backoffs = self.order_backoffs.iter();
         let latest = backoffs.rfind(|(to, failed, _)| *to == address && failed == order);
         latest.map(|(_, _, until)| *until)
@@ -570,49 +425,8 @@ impl PlannerState {
         }
     }
 
-    fn record_failed_candidate(&mut self, input: &PlannerInput<'_>, fault: &FailoverAbortReason, now: Instant) {
-        let (Some(failover), FailoverAbortReason::Candidate(_) | FailoverAbortReason::Timeout) =
-            (&input.group.failover, fault)
-        else {
-            return;
-        };
-        let why: Arc<str> = match fault {
-            FailoverAbortReason::Candidate(text) => text.clone(),
-            _ => "its promotion timed out".into(),
-        };
-        let times = self
-            .failed_candidates
-            .get(&failover.candidate)
-            .map_or(0, |failed| failed.times);
-        let pause_ms = Self::LEFT_OUT_MS << times.min(Self::LEFT_OUT_DOUBLINGS_MAX);
-        let failed = FailedCandidate {
-            run_id: failover.candidate_run_id.clone(),
-            until: now.plus(pause_ms),
-            times: times + 1,
-            why,
-        };
-        self.failed_candidates.insert(failover.candidate, failed);
-    }
-
     /// Maximum time until an instance that has left the group is detached.
     pub(crate) const DETACHED_MS: DurationMs = 5_000;
-
-    /// Notes when a member was removed (RESET), or an instance that had left was forgotten. The order that detaches the latter
-    /// may be on its way: until then it looks like a replica that an operator has attached.
-    fn observe_forgotten(&mut self, input: &PlannerInput<'_>, now: Instant) {
-        let outsiders = input.fleet.outsiders(input.group.id);
-        let is_known = |address: &Address| outsiders.contains(address) || input.group.has_address(*address);
-        let until = if !self.outsiders.iter().all(is_known) {
-            Some(now.plus(Self::DETACHED_MS))
-        } else if !self.members.iter().all(is_known) {
-            Some(now)
-        } else {
-            None
-        };
-        self.forgotten_until = self.forgotten_until.max(until);
-        self.members = input.group.addresses().copied().collect();
-        self.outsiders = outsiders;
-    }
 
     /// Returns when this leader paused the primary's writes, if they are paused.
     pub fn writes_paused_since(&self) -> Option<Instant> {
@@ -646,7 +460,7 @@ impl PlannerState {
     }
 
     /// Returns the last INFO on an instance's order connection.
-    pub(super) fn link_info(&self, address: Address) -> Option<&InstanceInfo> {
+    pub(crate) fn link_info(&self, address: Address) -> Option<&InstanceInfo> {
         match self.links.get(&address)? {
             OrderLinkState::Open { info, .. } => Some(info),
             _ => None,
@@ -687,25 +501,6 @@ impl PlannerState {
         wait_ms.unwrap_or(GroupConfig::ACCEPT_LOSS_AFTER_MS)
     }
 
-    fn observe_loss(&mut self, input: &PlannerInput<'_>) {
-        match input.sightings.get(&input.group.primary).map(|seen| seen.verdict) {
-            Some(Verdict::Down { since }) => self.lost_at = Some(since),
-            _ if self.suspect_primary.is_none() => self.lost_at = None,
-            _ => {}
-        }
-    }
-
-    fn observe_down(&mut self, input: &PlannerInput<'_>, now: Instant) {
-        let is_down = |address: &Address| input.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
-        let members = &input.group.members;
-        self.back_at.retain(|address, _| members.contains_key(address));
-        for back_at in self.back_at.values_mut() {
-            back_at.get_or_insert(now);
-        }
-        let down = members.keys().filter(|address| is_down(address));
-        self.back_at.extend(down.map(|address| (*address, None)));
-    }
-
     /// Returns when a member recovered from Down; `None` if it is still Down, or never was.
     pub(crate) fn came_back_at(&self, address: Address) -> Option<Instant> {
         *self.back_at.get(&address)?
@@ -727,14 +522,6 @@ impl PlannerState {
         }
     }
 
-    pub(super) fn lookup_started(&mut self, input: &PlannerInput<'_>, host: &Host, port: u16, now: Instant) {
-        let member = host_names::member_named(input.group, host, port);
-        let seen = member.and_then(|address| self.latest_info(input, address));
-        let lookup = self.lookups.entry((host.clone(), port)).or_default();
-        (lookup.asked_at, lookup.in_flight) = (now, true);
-        lookup.asked_about = seen.map(|(info, _)| info.run_id.clone());
-    }
-
     /// Records the result of a host lookup (`None` if it failed). Returns whether the name changed
     /// between resolvable and unresolvable.
     pub fn on_host_resolved(&mut self, host: &Host, port: u16, found: Option<ResolvedHost>, now: Instant) -> bool {
@@ -748,14 +535,9 @@ impl PlannerState {
         could != can
     }
 
-    pub(super) fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&HostLookup> {
+    pub(crate) fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&HostLookup> {
         self.lookups.get(&(host.into(), port))
     }
-}
-
-/// Sets the time at which a condition began to hold, and clears it when it ends.
-fn since(began: &mut Option<Instant>, lasts: bool, now: Instant) {
-    *began = if lasts { began.or(Some(now)) } else { None };
 }
 
 #[cfg(test)]

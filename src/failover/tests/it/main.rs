@@ -7,3 +7,4 @@
 )]
 
 mod scenarios;
+mod structure;

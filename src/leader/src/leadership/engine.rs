@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::VoteTable;
 use cfgserver_failover::planner::{
-    self, Action, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost, StartStep, VerdictsByNode,
-    plan_manual_failover,
+    self, Action, Case, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost, StartStep,
+    VerdictsByNode, plan_manual_failover,
 };
 use cfgserver_maintenance::planned_work::{
     CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler,
@@ -247,9 +247,7 @@ impl<R> LeaderEngine<R> {
             plan: &plan,
             now,
         });
-        for action in &plan.actions {
-            memory.on_action_started(input, action, now);
-        }
+        memory.on_plan_started(input, &plan, now);
         let at_rest = memory.is_idle();
         let wanted = |address| memory.has_link(address);
         let closed = self.connections.close_idle(id, at_rest, now, wanted, &mut self.actions);
@@ -270,6 +268,7 @@ impl<R> LeaderEngine<R> {
         now: Instant,
     ) -> (FailoverPlan, Option<FailoverRequest<R>>) {
         while let Some(mut request) = self.next_request(input.group.id) {
+            let mut case = Case::Requested;
             let role = match request
                 .start
                 .as_ref()
@@ -281,8 +280,8 @@ impl<R> LeaderEngine<R> {
                     self.actions.push(LeaderAction::RefreshInfo(input.group.id));
                     Some(StartRole::wait("the leader is querying the replicas"))
                 }
-                Some(StartStep::FailOver(options)) => {
-                    request.options = options;
+                Some(StartStep::FailOver(options, why)) => {
+                    (request.options, case) = (options, why);
                     None
                 }
             };
@@ -295,6 +294,7 @@ impl<R> LeaderEngine<R> {
                 Ok(actions) => {
                     let plan = FailoverPlan {
                         actions,
+                        cases: vec![case],
                         ..FailoverPlan::default()
                     };
                     return (plan, Some(request));

@@ -1,6 +1,8 @@
 //! Logs the leader's planning decisions that no event reports.
 
-use cfgserver_failover::planner::{Action, FailoverBlocker, PlannerInput, SelectionPurpose, failover_blocker, select};
+use cfgserver_failover::planner::{
+    Action, Case, FailoverBlocker, PlannerInput, SelectionPurpose, failover_blocker, select,
+};
 use cfgserver_leader::leadership::PlanContext;
 use cfgserver_model::{ClockReading, FailoverKind, Group, GroupId};
 use cfgserver_protocol::{WriteError, WriteReply};
@@ -185,29 +187,37 @@ pub(super) fn warnings(group: &Group, known: &mut Vec<String>, now: Vec<String>)
     *known = now;
 }
 
-/// Logs a planner defect, and the replicas that an imminent failover skips, with reasons.
+/// Logs a planner defect, the cases of a new decision, and the replicas that an imminent failover skips, with reasons.
 pub(super) fn plan(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if let Some(defect) = &planned.plan.defect {
         error!(target: "cfgserver::control", group = %input.group.name, defect, "internal error, please report this");
     }
-    for action in &planned.plan.actions {
-        let Action::Propose(Command::OpenFailover { kind, candidate, .. }) = action else {
-            continue;
-        };
-        let purpose = match kind {
-            FailoverKind::Operator => SelectionPurpose::Planned,
-            FailoverKind::Coordinated => SelectionPurpose::Coordinated,
-            FailoverKind::Automatic => SelectionPurpose::Outage,
-            FailoverKind::Exited => SelectionPurpose::Forced,
-            // This selection cannot be repeated here: it uses INFO from after a time that only the planner knows.
-            FailoverKind::Emptied => continue,
-        };
-        for (address, reason) in select(input, planned.planner_state, purpose, planned.now).ineligible {
-            if address != *candidate {
-                info!(
-                    target: "cfgserver::control", group = %input.group.name, %address, %reason, "replica skipped"
-                );
-            }
+    let opened = planned.plan.actions.iter().find_map(|action| match action {
+        Action::Propose(Command::OpenFailover { kind, candidate, .. }) => Some((kind, candidate)),
+        _ => None,
+    });
+    let Some((kind, candidate)) = opened else {
+        if planned.planner_state.is_new_decision(planned.plan) {
+            let case = Case::join(&planned.plan.cases);
+            info!(target: "cfgserver::control", group = %input.group.name, case, "decision");
+        }
+        return;
+    };
+    let case = Case::join(&planned.plan.cases);
+    info!(target: "cfgserver::control", group = %input.group.name, %candidate, case, "starting failover");
+    let purpose = match kind {
+        FailoverKind::Operator => SelectionPurpose::Planned,
+        FailoverKind::Coordinated => SelectionPurpose::Coordinated,
+        FailoverKind::Automatic => SelectionPurpose::Outage,
+        FailoverKind::Exited => SelectionPurpose::Forced,
+        // This selection cannot be repeated here: it uses INFO from after a time that only the planner knows.
+        FailoverKind::Emptied => return,
+    };
+    for (address, reason) in select(input, planned.planner_state, purpose, planned.now).ineligible {
+        if address != *candidate {
+            info!(
+                target: "cfgserver::control", group = %input.group.name, %address, %reason, "replica skipped"
+            );
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::planner::{self, PlannerInput};
+use cfgserver_failover::planner::{self, Case, PlannerInput};
 use cfgserver_leader::leadership::{LeaderAction, PlanContext};
 use cfgserver_model::{Group, GroupId, Instant};
 use cfgserver_protocol::{WriteError, WriteReply};
@@ -28,10 +28,15 @@ impl Node {
                 node: self.id,
                 times: state.times(times),
             };
-            let mut moves = None;
+            let (node, mut moves) = (self.id, None);
             let note = |planned: &PlanContext<'_>| {
                 moves = planned.options.filter(|_| planned.is_planned_work);
                 check(&scene, planned, core.settings.check_plans);
+                if planned.planner_state.is_new_decision(planned.plan) {
+                    core.tell_node(node, || {
+                        format!("decides on {}: {}", group.name, Case::join(&planned.plan.cases))
+                    });
+                }
             };
             leader.engine.plan(&group, &scene, now, note);
             if let Some(options) = moves {

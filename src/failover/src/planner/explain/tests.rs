@@ -1,6 +1,6 @@
 //! Tests of the lines of `CFG EXPLAIN`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
@@ -13,13 +13,13 @@ use crate::planner::testing::scene;
 const NOW: Instant = Instant(1_000_000);
 const WALL: Timestamp = Timestamp(1_700_000_000_000);
 
-struct Case {
+struct Scene {
     group: Group,
     sightings: BTreeMap<Address, Sighting>,
     tally: Tally,
 }
 
-impl Case {
+impl Scene {
     /// A primary that two of three nodes see down, one good replica and one that is loading.
     fn down() -> Self {
         let [primary, first, second] = ADDRESSES;
@@ -92,7 +92,7 @@ impl Case {
 
 #[test]
 fn all_causes_are_explained() {
-    let mut case = Case::down();
+    let mut case = Scene::down();
     case.group.outage = Some(Outage {
         since: Timestamp(WALL.0 - 12_000),
         votes: 2,
@@ -117,7 +117,7 @@ fn all_causes_are_explained() {
 
 #[test]
 fn the_next_attempt_is_explained_for_each_cause() {
-    let mut case = Case::down();
+    let mut case = Scene::down();
     assert_eq!(case.line("next attempt"), "next attempt: at once");
     case.sightings.remove(&ADDRESSES[1]);
     assert_eq!(
@@ -155,7 +155,7 @@ fn the_next_attempt_is_explained_for_each_cause() {
 
 #[test]
 fn a_primary_that_replies_without_usable_info_is_not_called_healthy() {
-    let mut case = Case::down();
+    let mut case = Scene::down();
     case.tally.down = 0;
     let seen = Sighting {
         verdict: Verdict::Up,

@@ -1,5 +1,5 @@
-use cfgserver_model::Lineage;
 use cfgserver_model::testing::{ADDRESSES, healthy_info, up_sighting};
+use cfgserver_model::{Lineage, Role};
 
 use super::*;
 use crate::planner::testing::scene;

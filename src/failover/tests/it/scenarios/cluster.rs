@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    self, Action, Order, OrderFailure, OrderLinkError, PlannerInput, PlannerState, ResolvedHost,
+    self, Action, Case, FailoverPlan, FailoverRefusal, Order, OrderFailure, OrderLinkError, PlannerInput, PlannerState,
+    ResolvedHost,
 };
 use cfgserver_model::{
     Address, ClockReading, Group, GroupId, Host, HostName, InstanceInfo, Instant, Node, NodeId, RunId, Sighting,
@@ -39,6 +40,7 @@ enum Pending {
 pub(super) struct FakeCluster {
     pub(super) now: u64,
     pub(super) state: State,
+    pub(super) backup: State,
     pub(super) servers: BTreeMap<Address, Server>,
     pub(super) leader: NodeId,
     pub(super) alive: BTreeSet<NodeId>,
@@ -68,6 +70,7 @@ impl FakeCluster {
         let mut cluster = Self {
             now: 0,
             state: State::default(),
+            backup: State::default(),
             servers: BTreeMap::new(),
             leader: 1,
             alive: BTreeSet::new(),
@@ -191,6 +194,16 @@ impl FakeCluster {
     pub(super) fn crash_nodes(&mut self) {
         self.sightings.clear();
         self.change_leader(self.leader);
+    }
+
+    /// Replaces all nodes with new ones that start from the backup.
+    pub(super) fn restore(&mut self) {
+        self.state = self
+            .backup
+            .clone()
+            .restored(self.leader, self.wall(), self.wall(), None);
+        self.set_nodes(3);
+        self.crash_nodes();
     }
 
     fn stop_point(&mut self, point: &str) -> bool {
@@ -393,6 +406,7 @@ impl FakeCluster {
         };
         let now = self.instant();
         let mut memory = self.memories.remove(&id).unwrap_or_else(|| PlannerState::new(now));
+        let mut is_new = false;
         let plan = self.with_scene(&group, |input| {
             memory.observe(input, now);
             let plan = planner::plan(input, &memory, now);
@@ -402,12 +416,14 @@ impl FakeCluster {
                 "the same scene gives the same plan"
             );
             assert_eq!(plan.defect, None, "it must never be planned");
-            for action in &plan.actions {
-                memory.on_action_started(input, action, now);
-            }
+            is_new = memory.is_new_decision(&plan);
+            memory.on_plan_started(input, &plan, now);
             plan
         });
         self.memories.insert(id, memory);
+        if is_new {
+            self.print_cases(&plan.cases);
+        }
         if let Some(at) = plan.wake_at {
             assert!(at > now, "a plan asks to be woken in the past");
             self.wake.insert(id, at.0 - START);
@@ -430,8 +446,12 @@ impl FakeCluster {
         })
     }
 
-    /// SENTINEL FAILOVER on the leader.
-    pub(super) fn manual_failover(&mut self, name: &str, options: FailoverOptions) {
+    fn print_cases(&mut self, cases: &[Case]) {
+        self.print(format!("case: {}", Case::join(cases)));
+    }
+
+    /// SENTINEL FAILOVER on the leader, or a failover for `cfgserver run`.
+    pub(super) fn manual_failover(&mut self, name: &str, options: FailoverOptions, case: Case) {
         let group = self.group(name);
         let now = self.instant();
         let mut memory = self
@@ -439,11 +459,13 @@ impl FakeCluster {
             .remove(&group.id)
             .unwrap_or_else(|| PlannerState::new(now));
         let asked = self.with_scene(&group, |input| {
-            let asked = planner::plan_manual_failover(input, &memory, options, now);
-            for action in asked.iter().flatten() {
-                memory.on_action_started(input, action, now);
-            }
-            asked
+            let plan = FailoverPlan {
+                actions: planner::plan_manual_failover(input, &memory, options, now)?,
+                cases: vec![case],
+                ..FailoverPlan::default()
+            };
+            memory.on_plan_started(input, &plan, now);
+            Ok::<_, FailoverRefusal>(plan.actions)
         });
         self.memories.insert(group.id, memory);
         match asked {
@@ -451,8 +473,9 @@ impl FakeCluster {
                 if let [Action::Propose(record @ Command::Learn { .. })] = actions.as_slice() {
                     self.print(render::command(&self.names(), record));
                     self.commit(record);
-                    return self.manual_failover(name, options);
+                    return self.manual_failover(name, options, case);
                 }
+                self.print_cases(&[case]);
                 for action in actions {
                     self.act(&group, action);
                 }

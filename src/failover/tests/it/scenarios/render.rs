@@ -82,6 +82,18 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
         Command::EndFailover { timed_out, .. } => {
             format!("end failover{}", if *timed_out { ", timed out" } else { "" })
         }
+        Command::Prove { .. } => "confirm the primary".to_owned(),
+        Command::Bridge { bridges, .. } => {
+            let bridges = Vec::from_iter(bridges.iter().map(|bridge| name(names, *bridge)));
+            format!("bridges [{}]", bridges.join(", "))
+        }
+        Command::Durability { record, .. } => format!(
+            "durability: minimum {}, required {}, {} confirmers, {} fences",
+            record.minimum,
+            record.required,
+            record.confirmers.len(),
+            record.fences.len()
+        ),
         Command::Adopt { primary, .. } => format!("adopt {}", name(names, *primary)),
         Command::Repaired { member, .. } => format!("repaired {}", name(names, *member)),
         Command::Name { hosts, .. } => {

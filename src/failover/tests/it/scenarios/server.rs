@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{
     AckingReplicas, Address, AofState, DataDir, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
-    MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
+    MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, Saving, ServerRelease, WriteMinimum,
 };
 
 /// How long a full copy of the data takes.
@@ -83,6 +83,10 @@ pub(super) struct Server {
     pub(super) refuses: Option<String>,
     /// Closes the connection under the next order, and does not carry it out.
     pub(super) drops: bool,
+    /// Its `min-replicas-to-write`.
+    minimum: u32,
+    /// Its configuration file makes it start as a replica of nobody.
+    is_fenced: bool,
 }
 
 impl Server {
@@ -128,6 +132,8 @@ impl Server {
             failing_over: None,
             refuses: None,
             drops: false,
+            minimum: 0,
+            is_fenced: false,
         };
         server.fresh_lineage();
         server
@@ -171,6 +177,9 @@ impl Server {
         self.syncing_until = None;
         self.paused_until = 0;
         self.loaded = LoadedKeys::Unknown;
+        if self.is_fenced {
+            self.follows = Some(NOWHERE);
+        }
         if !keeps_data {
             self.keys = 0;
             self.offset = 0;
@@ -277,10 +286,9 @@ impl Server {
             Order::Pause { ms } => self.paused_until = now + ms,
             Order::Unpause => self.paused_until = 0,
             Order::CloseClients => {}
-            Order::Disconnect | Order::Require { .. } | Order::SaveFence(_) => {
-                panic!("scenarios have no confirming-replicas")
-            }
-            Order::Hold | Order::StepDown { .. } => self.become_replica(NOWHERE, now),
+            Order::Require { replicas } => self.minimum = *replicas,
+            Order::SaveFence(_) => self.is_fenced = true,
+            Order::Hold | Order::Disconnect | Order::StepDown { .. } => self.become_replica(NOWHERE, now),
             Order::Yield { to, ms, .. } => {
                 self.paused_until = now + ms;
                 self.failing_over = Some((*to, now + ms));
@@ -375,10 +383,19 @@ impl Server {
             memory: MemorySizes::default(),
             snapshot_failed: false,
             aof_write_failed: false,
-            needs_replicas: false,
-            write_minimum: WriteMinimum::NotRead,
-            saving: None,
-            acking_replicas: AckingReplicas::default(),
+            needs_replicas: self.minimum > 0,
+            write_minimum: WriteMinimum::Is {
+                replicas: self.minimum,
+                max_lag_s: WriteMinimum::MAX_LAG_S,
+            },
+            saving: Some(Saving {
+                rewrites: 0,
+                syncs_always: false,
+            }),
+            acking_replicas: AckingReplicas {
+                all: u32::try_from(lines().filter(|other| other.link_up).count()).unwrap(),
+                anonymous: 0,
+            },
             module_blocks_atomic_migration: false,
             failing_over: (!self.version.starts_with('5')).then_some(self.failing_over.is_some()),
             replicas: lines()
@@ -470,7 +487,8 @@ fn fail_over(servers: &mut BTreeMap<Address, Server>, now: u64) {
             continue;
         };
         let target = &before[&to];
-        let equal = target.link_up && target.follows == Some(server.address) && target.offset == server.offset;
+        let is_linked = target.answers() && target.link_up && target.follows == Some(server.address);
+        let equal = is_linked && target.offset == server.offset;
         let over = now >= until || (equal && now.is_multiple_of(100));
         if !over {
             continue;

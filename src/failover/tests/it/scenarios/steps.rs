@@ -7,8 +7,8 @@
 //! tick MS | kill A | hang A | resume A | restart A [empty | saved OFFSET|none KEYS] [of B | alone] | write A N [keys N] | flush A
 //! stuck A yes|no | loading A yes|no | cannot-save A yes|no | priority A N | refuse A TEXT | drop A | slaveof A B|none [by-name]
 //! firewall A yes|no: A refuses the nodes, but not its replicas
-//! node N stops|continues
-//! explain G: the state and the next attempt, by what the leader has observed
+//! node N stops|continues | backup | restore | far A B: these are in another region than the rest
+//! explain G: the state, the next attempt and the decision, by what the leader has observed
 //! start G A [saved MS] [waited MS]: `cfgserver run` asks for the role of A
 //! files A APP | held-up-for A B | evicts-above A N | full-sync A: one that never ends
 //! names | name A HOST | announce A HOST | dns HOST A|none | move A PLACE | swap A B: host names, and other addresses
@@ -16,13 +16,13 @@
 //! cut NODE A | heal NODE A | lease yes|no | crash leader | crash nodes | crash at POINT | failover G | reset G | show G | next G
 //! ```
 
-use cfgserver_failover::planner::{self, PlannerState, StartStep};
+use cfgserver_failover::planner::{self, Case, PlannerState, StartStep};
 use cfgserver_model::settings::{self, SettingValueKind};
 use cfgserver_model::{
     Address, AutoFailover, FailoverStage, GroupName, HostName, Setting, StartReport, StartRole, Timestamp,
 };
 use cfgserver_protocol::FailoverOptions;
-use cfgserver_state::{Command, CommandOutcome, ResetGroup, SharedSetting};
+use cfgserver_state::{AppliedFile, Command, CommandOutcome, FleetChange, ResetGroup, SharedSetting};
 
 use super::cluster::FakeCluster;
 use super::server::{Disk, Server};
@@ -69,8 +69,8 @@ pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
         ["set", name, option, value] => set(cluster, name, option, value),
         ["clock", "was", "ahead", ms] => cluster.clock_was_ahead(number(ms)),
         ["tick", ms] => cluster.tick(number(ms)),
-        ["failover", name] => cluster.manual_failover(name, FailoverOptions::default()),
-        ["failover", name, options @ ..] => cluster.manual_failover(name, parse_options(options)),
+        ["failover", name] => cluster.manual_failover(name, FailoverOptions::default(), Case::Requested),
+        ["failover", name, options @ ..] => cluster.manual_failover(name, parse_options(options), Case::Requested),
         ["start", group, name, options @ ..] => start(cluster, group, name, options),
         ["reset", name] => reset(cluster, name),
         ["next", name] => next_attempt(cluster, name),
@@ -85,6 +85,9 @@ pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
             };
             cluster.news_of_votes = true;
         }
+        ["backup"] => cluster.backup = cluster.state.clone(),
+        ["restore"] => cluster.restore(),
+        ["far", servers @ ..] => define_regions(cluster, servers),
         ["crash", "nodes"] => cluster.crash_nodes(),
         ["crash", "at", point @ ..] => cluster.stop_at = Some(point.join(" ")),
         ["lease", value] => cluster.lease = *value == "yes",
@@ -141,6 +144,28 @@ fn monitor(cluster: &mut FakeCluster, name: &str, primary: &str, quorum: &str) {
         settings: Vec::new(),
     };
     assert!(matches!(cluster.commit(&command), CommandOutcome::Done { .. }));
+}
+
+fn define_regions(cluster: &mut FakeCluster, far: &[&str]) {
+    let mut file = AppliedFile::default();
+    for server in cluster.servers.values() {
+        let region = if far.contains(&server.name.as_str()) {
+            "far"
+        } else {
+            "near"
+        };
+        let networks = file.zones.entry(region.to_owned()).or_default();
+        networks.push(format!("{}/32", server.address.ip));
+        file.regions.insert(region.to_owned(), vec![region.to_owned()]);
+    }
+    let change = Box::new(FleetChange {
+        file: Some(file),
+        ..FleetChange::default()
+    });
+    assert!(matches!(
+        cluster.commit(&Command::ApplyFleet { change }),
+        CommandOutcome::Done { .. }
+    ));
 }
 
 /// Turns on `resolve-hostnames`.
@@ -303,7 +328,7 @@ fn start(cluster: &mut FakeCluster, name: &str, instance: &str, options: &[&str]
     match cluster.with_scene(&group, |input| {
         planner::plan_start(input, &PlannerState::new(now), &report, now)
     }) {
-        StartStep::FailOver(options) => cluster.manual_failover(name, options),
+        StartStep::FailOver(options, case) => cluster.manual_failover(name, options, case),
         StartStep::Reply(StartRole::Primary { .. }) => cluster.print("primary"),
         StartStep::Reply(StartRole::Wait { reason }) => cluster.print(format!("wait: {reason}")),
         StartStep::Reply(StartRole::Replica { primary, .. }) => cluster.print(format!("replica of {primary}")),
@@ -327,7 +352,7 @@ fn explain(cluster: &mut FakeCluster, name: &str) {
     let memory = &cluster.memories[&group.id];
     let lines = cluster.with_scene(&group, |input| planner::explain(input, memory, None, now));
     for line in lines {
-        if line.starts_with("state") || line.starts_with("next attempt") {
+        if line.starts_with("state") || line.starts_with("next attempt") || line.contains("decision, ") {
             cluster.print(line);
         }
     }

@@ -1,0 +1,44 @@
+//! The source from which each member should replicate.
+//!
+//! | member | replicates from |
+//! |---|---|
+//! | in the primary's region, or no regions are known | the primary |
+//! | in another region, where another replica is the bridge | the bridge |
+//! | in another region, itself the bridge or the only replica | the group's keeper; without one, the primary |
+//!
+//! After a switch, members that are not behind a bridge are first pointed at the new primary,
+//! because a keeper has yet to find it.
+
+use cfgserver_model::{Address, Group, InstanceInfo, RunId};
+
+use crate::planner::input::PlannerInput;
+
+/// The instance that a member should replicate from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DesiredSource {
+    Primary,
+    Bridge(Address),
+    Keeper(Address),
+}
+
+impl DesiredSource {
+    pub(crate) fn of(input: &PlannerInput<'_>, member: Address) -> Self {
+        let (group, elsewhere) = (input.group, input.fleet);
+        if let Some(bridge) = group.bridge_for(member, |address| elsewhere.region(address)) {
+            return Self::Bridge(bridge);
+        }
+        let keeper = group.keeper.filter(|_| elsewhere.are_apart(group.primary, member));
+        keeper.map_or(Self::Primary, Self::Keeper)
+    }
+}
+
+/// Whether a failover that waited or was aborted has left a replica disconnected. The primary needs it to confirm writes.
+pub(crate) fn was_disconnected(group: &Group, info: &InstanceInfo) -> bool {
+    group.manages_minimum() && info.has_stepped_down()
+}
+
+/// Whether a run id is the primary's. A primary must not become its own replica.
+pub(crate) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
+    let known = group.primary_member().and_then(|member| member.run_id.as_ref());
+    run_id.is_real() && known == Some(run_id)
+}

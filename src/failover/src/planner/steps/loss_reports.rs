@@ -1,0 +1,93 @@
+//! Reports losses that no order of the leader causes, once per process. Those that an order causes are counted before it is sent, in
+//! `cfgserver_leader::conversations::lost_writes`.
+
+use cfgserver_model::{Address, Failover, FailoverAbortReason, LostWrites, Member, Role, RunId, WriteLoss};
+use cfgserver_state::{Command, EVIDENCE_LEVEL};
+
+use crate::planner::facts::diverged_writes::{RESTARTED, surplus_report};
+use crate::planner::facts::losses::{started_with_less, switch_with_lost_writes};
+use crate::planner::facts::member::MemberFacts;
+use crate::planner::steps::plan_builder::PlanBuilder;
+
+/// Reports a replica whose offset is past the fork, and that is about to resync from the primary by itself.
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
+    let group = builder.group;
+    if builder.has_proposal()
+        || !builder.sees_up(group.primary)
+        || group.failover.as_ref().is_some_and(Failover::is_undecided)
+    {
+        return;
+    }
+    let members = || group.replicas().filter(|(_, member)| member.quarantine.is_none());
+    let report = members().find_map(|(address, _)| {
+        let (info, _) = builder
+            .info(*address)
+            .filter(|(info, _)| info.role == Role::Replica && !info.primary_link_up)?;
+        let (primary, _) = builder
+            .info(group.primary)
+            .filter(|(primary, _)| primary.role == Role::Primary && builder.state.suspect_primary.is_none())?;
+        let lost = surplus_report(group, (*address, &info), None, Some(&primary), builder.input.times.wall)?;
+        let is_proven = matches!(lost.loss, WriteLoss::Unknown { bytes_max: Some(_), .. });
+        report(builder, lost).filter(|_| is_proven && info.primary.is_none_or(|source| source == group.primary))
+    });
+    if let Some(command) =
+        report.or_else(|| members().find_map(|(address, _)| former_primary(builder, builder.member(*address)?)))
+    {
+        builder.propose(command);
+    }
+}
+
+/// Returns the report on a former primary that has restarted after writes that its successor lacks.
+fn former_primary(builder: &PlanBuilder<'_>, member: &MemberFacts<'_>) -> Option<Command> {
+    let switch = Some(switch_with_lost_writes(builder, member)?.revision);
+    if builder.group.lost.as_ref().is_some_and(|known| known.switch == switch) {
+        return None;
+    }
+    let lost = unknown_loss(builder, (member.address, &member.info.run_id), RESTARTED);
+    report(builder, LostWrites { switch, ..lost })
+}
+
+fn unknown_loss(builder: &PlanBuilder<'_>, (instance, run_id): (Address, &RunId), why: &str) -> LostWrites {
+    LostWrites {
+        instance,
+        at: builder.input.times.wall,
+        loss: WriteLoss::Unknown {
+            why: why.into(),
+            bytes_max: None,
+        },
+        saved: None,
+        kept: None,
+        switch: None,
+        run_id: Some(run_id.clone()),
+        confirmed: None,
+    }
+}
+
+/// Returns the report on a primary that started with less than it had, or that a failover failed to replace, and is about to be recorded as `updated`.
+pub(crate) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Member>) -> Option<Command> {
+    let suspect = builder.state.suspect_primary.as_ref()?;
+    let stays = updated?.run_id.as_ref() == Some(&suspect.run_id);
+    // A failover is opened only on proof that a replica has more, which may be keys that are not on record yet.
+    let had_successor = builder.group.abort.as_ref().is_some_and(|abort| {
+        matches!(abort.fault, FailoverAbortReason::Candidate(_)) && builder.instant_of(abort.at) >= suspect.at
+    });
+    if !stays || !had_successor && !started_with_less(builder, suspect) {
+        return None;
+    }
+    let why = if suspect.began_with.is_empty() {
+        "it restarted without its keys, and no replica could take over"
+    } else {
+        "it restarted with less data, and no replica could take over"
+    };
+    report(
+        builder,
+        unknown_loss(builder, (builder.group.primary, &suspect.run_id), why),
+    )
+}
+
+fn report(builder: &PlanBuilder<'_>, lost: LostWrites) -> Option<Command> {
+    let is_known = builder.state.reported.get(&lost.instance) == lost.run_id.as_ref()
+        || builder.group.lost.as_ref().is_some_and(|known| known.covers(&lost));
+    let group = builder.group.id;
+    (!is_known && builder.input.fleet.has_level(EVIDENCE_LEVEL)).then_some(Command::LoseWrites { group, lost })
+}
