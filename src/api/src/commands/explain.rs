@@ -51,6 +51,7 @@ fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
         times: view.state.times(view.times),
     };
     let mut told = vec!["no leader can be reached: nothing is decided now; this is what one node knows".to_owned()];
-    told.extend(explain(&input, &PlannerState::new(view.now), None, view.now));
+    let memory = PlannerState::at_first_sight(&input, view.now);
+    told.extend(explain(&input, &memory, None, view.now));
     told
 }

@@ -84,7 +84,7 @@ fn look<T>(
         .as_ref()
         .map_or(SelectionPurpose::Standby, |_| SelectionPurpose::Outage);
     ask_planner(sources, group, seen, |input, now| {
-        question(input, &PlannerState::new(now), purpose, now)
+        question(input, &PlannerState::at_first_sight(input, now), purpose, now)
     })
 }
 
@@ -129,7 +129,8 @@ fn describe(
             let or = former.map(|former| format!("; {former}")).unwrap_or_default();
             format!("the primary was restarted, possibly without its data{or}")
         }
-        GroupHealth::OneCopy => against_replicas(group, selection),
+        // The primary serves, so promoting old data is no remedy.
+        GroupHealth::OneCopy => replica_reasons(selection).replace(Ineligible::OLD_DATA_HINT, ""),
         GroupHealth::Unknown => match PrimaryTrouble::of(sources, group, seen) {
             Some(trouble) => trouble.describe(group, seen, sources.now),
             None => unknown(primary),
@@ -203,7 +204,7 @@ fn why_not_replaced(
         return former;
     }
     let advice = ask_planner(sources, group, seen, |input, now| {
-        recovery_advice(input, &PlannerState::new(now), now)
+        recovery_advice(input, &PlannerState::at_first_sight(input, now), now)
     });
     if let Some(advice) = advice {
         return advice;
@@ -277,7 +278,7 @@ fn with_unproven_copy(group: &Group, seen: &BTreeMap<Address, Sighting>, selecti
     ))
 }
 
-fn against_replicas(group: &Group, selection: &Selection) -> String {
+fn replica_reasons(selection: &Selection) -> String {
     if selection.ineligible.is_empty() {
         return NO_KNOWN_REPLICA.to_owned();
     }
@@ -285,10 +286,15 @@ fn against_replicas(group: &Group, selection: &Selection) -> String {
     let named: Vec<String> = named
         .map(|(address, unfit)| format!("replica {address} {unfit}"))
         .collect();
-    let reasons = match selection.ineligible.len().saturating_sub(NAMED_MAX) {
+    match selection.ineligible.len().saturating_sub(NAMED_MAX) {
         0 => named.join("; "),
         more => format!("{}; and {more} more", named.join("; ")),
-    };
+    }
+}
+
+/// Says why no replica replaces a lost primary, and how to promote one anyway.
+fn against_replicas(group: &Group, selection: &Selection) -> String {
+    let reasons = replica_reasons(selection);
     if !reasons.contains(Ineligible::OLD_DATA_HINT) {
         return reasons;
     }

@@ -1,6 +1,6 @@
 //! The named cases of the [rules](super::rules). `docs/operations/decisions.md` lists them in the same words.
 //!
-//! A plan names the primary's problem first, and then the case that decides what is done about it.
+//! The last case of a plan decides. An outage or a request comes before it as a case of its own; a restart or a restore is part of its name.
 
 use std::fmt;
 

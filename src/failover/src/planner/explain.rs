@@ -327,10 +327,11 @@ fn lost_writes(input: &PlannerInput<'_>, known: &LostWrites) -> String {
         let (loss, instance) = (format_loss(&known.loss), known.instance);
         return format!("{instance}: {loss}, saved by keeper {} in {}", kept.keeper, kept.file);
     }
-    let what = if known.instance == input.group.primary {
-        "lost data"
-    } else {
-        "became a replica"
+    let has_switched = input.group.switches.last().is_some_and(|last| last.at > known.at);
+    let what = match (known.instance == input.group.primary, has_switched) {
+        (true, false) => "lost data",
+        (true, true) => "was checked for lost writes",
+        (false, _) => "became a replica",
     };
     format!(
         "{} {what} {since} ago: {}{saved}",

@@ -27,6 +27,13 @@ const LEFT_OUT_DOUBLINGS_MAX: u32 = 6;
 const LOOKUP_MS: DurationMs = 60_000;
 
 impl PlannerState {
+    /// Returns what the present sightings alone show, for a node that describes a group without the leader's memory.
+    pub fn at_first_sight(input: &PlannerInput<'_>, now: Instant) -> Self {
+        let mut state = Self::new(now);
+        state.ended_primary = ended_process::observe(&Facts::new(input, &state, now));
+        state
+    }
+
     /// Updates since when each tracked condition has held. Must be called before each plan;
     /// repeated calls change nothing.
     pub fn observe(&mut self, input: &PlannerInput<'_>, now: Instant) {

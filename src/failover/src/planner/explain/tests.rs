@@ -179,3 +179,26 @@ fn a_primary_that_replies_without_usable_info_is_not_called_healthy() {
         case.line("state")
     );
 }
+
+/// `status` has no memory of the group, and must not offer a replica that the leader makes wait.
+#[test]
+fn a_node_without_memory_sees_that_a_replica_was_away_when_the_primary_ended() {
+    let [primary, replica, _] = ADDRESSES;
+    let mut scene = Scene::down();
+    scene.group.config.refused_after_ms = 1_000;
+    let seen = scene.sightings.get_mut(&primary).unwrap();
+    seen.refused = true;
+    seen.continuity.served_until = Some(NOW.minus(7_000));
+    for (ready_at, is_chosen) in [(NOW.minus(60_000), true), (NOW.minus(100), false)] {
+        scene.sightings.get_mut(&replica).unwrap().continuity.ready_at = ready_at;
+        let input = PlannerInput {
+            group: &scene.group,
+            sightings: &scene.sightings,
+            ..crate::planner::testing::scene()
+        };
+        let memory = PlannerState::at_first_sight(&input, NOW);
+        let selection = select(&input, &memory, SelectionPurpose::Outage, NOW);
+        assert_eq!(selection.chosen.is_some(), is_chosen, "{:?}", selection.ineligible);
+        assert_eq!(selection.wait().is_none(), is_chosen);
+    }
+}

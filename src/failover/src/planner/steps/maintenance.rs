@@ -8,6 +8,7 @@
 use cfgserver_model::DurationMs;
 
 use crate::planner::case::Case;
+use crate::planner::facts::member::Process;
 use crate::planner::rules::outage;
 use crate::planner::rules::selection::Selection;
 use crate::planner::steps::fail_over::DemotionStatus;
@@ -28,7 +29,10 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     if matches!(fail_over::demotion(builder), DemotionStatus::Yes) && fail_over::adopts_source_of_primary(builder) {
         return;
     }
-    if builder.state.blocked_since().is_some() {
+    let has_restarted = builder
+        .primary()
+        .is_some_and(|primary| primary.process == Process::Restarted);
+    if has_restarted || builder.state.blocked_since().is_some() {
         builder.note(Case::FailoverOff);
     }
     if builder.input.outage_agreed() {

@@ -26,11 +26,16 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
         }
         return true;
     };
-    builder.note(Case::ProcessEnded);
-    if let Doubt::StillLinked(_) = builder.follow(doubt) {
+    if let Doubt::StillLinked(replica) = doubt.outcome {
         builder.refresh_info_since(due.max(builder.now.minus(POLL_MS - 1)));
         builder.wake_by(builder.now.plus(POLL_MS));
+        // INFO from before a crash shows a link too, so there is no case to name yet.
+        if builder.info(replica).is_none_or(|(_, read_at)| read_at < due) {
+            return false;
+        }
     }
+    builder.note(Case::ProcessEnded);
+    builder.note(doubt.case);
     false
 }
 
