@@ -133,15 +133,18 @@ fn cannot_catch_up(builder: &mut PlanBuilder<'_>, failover: &Failover, stepped_d
 /// Aborts the failover if the old primary has not stepped down in time.
 pub(crate) fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) {
     let deadline = deadline(builder, failover, attempt);
-    if builder.now >= deadline {
-        abort(
-            builder,
-            failover,
-            FailoverAbortReason::Primary("did not step down in time".into()),
-        );
-    } else {
-        builder.wake_by(deadline);
+    if builder.now < deadline {
+        return builder.wake_by(deadline);
     }
+    let has_answered = |address: Address| read_in_stage(builder, address, attempt).is_some();
+    let silent = failover.candidates().find(|(candidate, _)| !has_answered(*candidate));
+    let why = match silent {
+        Some((candidate, _)) if has_answered(failover.old_primary) => {
+            format!("its candidate {candidate} does not answer").into()
+        }
+        _ => "did not step down in time".into(),
+    };
+    abort(builder, failover, FailoverAbortReason::Primary(why));
 }
 
 /// Returns when the old primary must have stepped down, counted from the start of the pause, or

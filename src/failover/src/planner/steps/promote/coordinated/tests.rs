@@ -265,6 +265,15 @@ fn the_failover_is_given_up_at_its_time_limit_unless_the_promotion_was_sent() {
     assert_eq!(given_up(&case, deadline), None);
 }
 
+#[test]
+fn a_candidate_that_hangs_is_named_when_the_failover_is_given_up() {
+    let mut case = self::case();
+    case.memory.links.insert(CANDIDATE, OrderLinkState::Opening);
+    let fault = given_up(&case, NOW.plus(STEP_DOWN_MS));
+    let why = format!("its candidate {CANDIDATE} does not answer");
+    assert_eq!(fault, primary_fault(&why));
+}
+
 /// The end of the failover was proposed in time, but committed later.
 #[test]
 fn writes_are_not_paused_after_the_time_limit_to_step_down() {
