@@ -43,7 +43,7 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
     for line in explained {
         _ = writeln!(text, "  {line}");
     }
-    let mut text = with_one_hint(&text, &status.name);
+    let mut text = with_one_hint(&text, status);
     if let Some(confirmed) = &status.confirmed_writes {
         text.push_str(&confirmed_writes(confirmed));
     } else if status.instances.len() > 1 {
@@ -131,13 +131,14 @@ fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>) -> String {
     lines.concat()
 }
 
-/// Gives the advice that several reasons repeat only once.
-fn with_one_hint(text: &str, group: &str) -> String {
+/// Gives the advice that several reasons repeat only once, and only if the group needs a primary.
+fn with_one_hint(text: &str, status: &GroupStatus) -> String {
     let short = text.replace(OLD_DATA_HINT, "");
-    if short.len() == text.len() || short.contains("--allow-old-data") {
+    let has_primary = matches!(status.condition.health, GroupHealth::Ok | GroupHealth::OneCopy);
+    if has_primary || short.len() == text.len() || short.contains("--allow-old-data") {
         return short;
     }
-    let arguments = shell::operand_with(group, "--allow-old-data");
+    let arguments = shell::operand_with(&status.name, "--allow-old-data");
     format!("{short}  To promote a replica with old data anyway: cfgserver failover {arguments}\n")
 }
 
@@ -206,8 +207,8 @@ fn confirmed_writes(confirmed: &ConfirmedWrites) -> String {
         _ => "An isolated primary refuses writes before its successor accepts any",
     };
     format!(
-        "\nConfirmed writes\n{state}  A write that WAIT {asked} has confirmed survives every automatic failover. {isolated}.\n  \
-         Exception: a replica that was given up after accept-loss-after-milliseconds, and returns behind a partition.\n"
+        "\nConfirmed writes\n{state}  A write that WAIT {asked} has confirmed survives a crash or a partition. {isolated}.\n  \
+         Several failures at once can still lose one: see \"Confirmed writes\" in the manual.\n"
     )
 }
 

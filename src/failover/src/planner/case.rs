@@ -45,6 +45,7 @@ cases! {
     PrimaryMayReappear = "the primary may reappear, as its replica has",
     DemotedWithData = "the demoted primary still has the data",
     NoEligibleReplica = "no replica is eligible",
+    PrimaryIsBack = "the primary is back before a failover",
 
     // rules/waiting.rs
     ConnectedToTheEnd = "the best replica was connected to the end",

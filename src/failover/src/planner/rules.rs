@@ -1,7 +1,7 @@
 //! Rules: pure functions from [facts](super::facts) to decisions, each with its named [`Case`](super::Case) or
 //! [reason](eligibility::Ineligible). A rule reads no replication id or offset, and adds nothing to a plan.
 //!
-//! | rule of "Failover policy" in `docs/operations/failover.md` | module |
+//! | rule in `docs/internals/failover-policy.md` | module |
 //! |---|---|
 //! | 1. More data wins | [`selection`] filters, with [`grade`], [`freshness`], [`leading`] and [`home`]; [`rank`] orders |
 //! | 2. A failover waits as many seconds as its best replica lacks | [`waiting`] |

@@ -1,4 +1,4 @@
-//! *More data wins*: orders the eligible replicas. "Replica selection" in `docs/operations/failover.md` lists the keys in this order.
+//! *More data wins*: orders the eligible replicas. "Ranking" in `docs/internals/failover-policy.md` lists the keys in this order.
 
 use std::cmp::Reverse;
 

@@ -252,6 +252,7 @@ pub(crate) fn end_outage(builder: &mut PlanBuilder<'_>) {
         return;
     }
     let (group, on) = builder.target();
+    builder.note(Case::PrimaryIsBack);
     builder.propose(Command::OutageOver { group, on });
 }
 
