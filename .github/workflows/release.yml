@@ -78,4 +78,4 @@ jobs:
         run: |
           rm dist/SHA256SUMS
           (cd dist && sha256sum -- *) >SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See docs/operations/upgrading.md." dist/* SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md." dist/* SHA256SUMS

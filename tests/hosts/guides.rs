@@ -6,6 +6,7 @@
 mod checklist;
 mod machine;
 mod page;
+mod plain_hosts;
 mod sentinel;
 mod twemproxy;
 
@@ -22,8 +23,9 @@ pub(crate) const WORD: &str = "--guide";
 /// Long enough for whatever a page promises, on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) const ALL: [(&str, fn()); 3] = [
+pub(crate) const ALL: [(&str, fn()); 4] = [
     ("checklist", checklist::follow),
+    ("plain-hosts", plain_hosts::follow),
     ("sentinel", sentinel::follow),
     ("twemproxy", twemproxy::follow),
 ];

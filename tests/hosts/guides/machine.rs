@@ -29,12 +29,12 @@ if [ -e "$id" ]; then
   rm "$id"
 fi
 case $verb in disable | stop) exit 0 ;; esac
-for folder in "$UNITS" /lib/systemd/system; do
+for folder in /etc/systemd/system "$UNITS" /lib/systemd/system; do
   [ ! -e "$folder/$unit.service" ] || break
 done
 DAEMON_OPTS=
 [ ! -e "/etc/default/$unit" ] || . "/etc/default/$unit"
-line=$(sed -n 's|^ExecStart=||p' "$folder/$unit.service" | sed 's|/usr/bin/cfgserver|cfgserver|')
+line=$(sed -z 's|\\\n||g' "$folder/$unit.service" | sed -n 's|^ExecStart=||p' | sed 's|/usr/bin/cfgserver|cfgserver|')
 setsid sh -c "echo \$\$ >$id; exec $line" >>"/var/log/$unit.log" 2>&1 </dev/null &
 while [ ! -s "$id" ]; do sleep 0.05; done
 "#;

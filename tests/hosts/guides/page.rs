@@ -35,6 +35,13 @@ impl Page {
         next
     }
 
+    /// The command of the next example, which shows its output too.
+    #[track_caller]
+    pub(crate) fn take_example(&mut self, command: &str) -> String {
+        self.take(&format!("$ {command}\n"));
+        command.to_owned()
+    }
+
     /// Everything was typed.
     #[track_caller]
     pub(crate) fn end(self) {
@@ -46,7 +53,11 @@ impl Page {
 fn snippets(text: &str) -> VecDeque<String> {
     let mut found = VecDeque::new();
     let mut block = String::new();
-    for line in text.lines().chain([""]) {
+    for line in text.lines().chain(["."]) {
+        // The output of an example may have empty lines.
+        if line.is_empty() && block.starts_with("$ ") {
+            continue;
+        }
         if let Some(code) = line.strip_prefix("    ") {
             // Blocks within lists are indented further.
             block.push_str(code.trim_start());

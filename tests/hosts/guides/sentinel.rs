@@ -1,65 +1,129 @@
-//! *Moving from Redis Sentinel, and back*: three Sentinels, and nodes beside them on the same hosts.
+//! *Migrating from Sentinel*, and back: three Sentinels, and nodes that take over their addresses under a client that never changes.
 
 use std::net::Ipv4Addr;
 
 use super::{Machine, Page, start_nodes};
 
+/// The port of the nodes while the Sentinels run.
 const PORT: u16 = 26_380;
-const MASTER: &str = "redis-cli -h 10.0.0.2 -p 26380 SENTINEL GET-MASTER-ADDR-BY-NAME orders-1";
+const CONFIG: &str = "/etc/cfgserver/node.toml";
+const LOOKUP: &str = "redis-cli -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders-1";
+/// A Sentinel client. It asks the three addresses in turn before each write, and prints the reply to the write, or why there was none.
+const CLIENT: &str = r#"while [ ! -e stop ]; do
+  for host in 10.0.0.1 10.0.0.2 10.0.0.3; do
+    primary=$(redis-cli -h $host -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders-1 2>/dev/null | grep '^10\.') && break
+  done
+  redis-cli -h "${primary:-no-primary}" INCR writes
+  sleep 0.1
+done
+echo stopped
+"#;
 
 pub(crate) fn follow() {
     let mut page = Page::open("start/migrating-from-sentinel.md");
     let watchers = [1, 2, 3].map(|id| Machine::new(&format!("watcher-{id}"), Ipv4Addr::new(10, 0, 0, id)));
-    let servers = [1, 2].map(|id| Machine::new(&format!("redis-{id}"), Ipv4Addr::new(10, 1, 0, id)));
+    let servers = [1, 2].map(|id| Machine::new(&format!("redis-{id}"), Ipv4Addr::new(10, 0, 1, id)));
     servers.iter().for_each(|server| server.starts_redis(6_379));
-    servers[1].types("redis-cli REPLICAOF 10.1.0.1 6379");
+    servers[1].types("redis-cli REPLICAOF 10.0.1.1 6379");
     servers[1].until("redis-cli INFO replication", "master_link_status:up");
-    let watch = |lines: &str| {
-        for watcher in &watchers {
-            let file = format!("port 26379\nprotected-mode no\ndir /var/lib/redis\n{lines}\n");
-            watcher.write("/etc/redis/sentinel.conf", &file);
-            watcher.types("systemctl enable --now redis-sentinel");
-        }
-        for watcher in &watchers {
-            watcher.until("redis-cli -p 26379 SENTINEL CKQUORUM orders-1", "OK 3 usable Sentinels");
-        }
-    };
-    watch("sentinel monitor orders-1 10.1.0.1 6379 2\nsentinel down-after-milliseconds orders-1 1000");
+    let groups = "sentinel monitor orders-1 10.0.1.1 6379 2\nsentinel down-after-milliseconds orders-1 1000";
+    for watcher in &watchers {
+        write_sentinel_conf(watcher, groups);
+        watcher.types("systemctl enable --now redis-sentinel");
+    }
+    await_sentinels(&watchers);
+    let application = &servers[1];
+    application.write("client.sh", CLIENT);
+    application.starts("client", "sh client.sh");
 
     start_nodes(&watchers, PORT);
     let person = &watchers[0];
-    let plan = person.types(&page.take("cfgserver import /etc/redis/sentinel.conf --to"));
-    assert!(plan.contains("Nothing was done"), "{plan}");
-    let done = person.types(&page.take("cfgserver import /etc/redis/sentinel.conf --to"));
-    assert!(done.ends_with("Done.\n"), "{done}");
-    let live = person.types(&page.take("cfgserver import --from 10.0.0.2:26379 --to"));
-    assert!(live.ends_with("There is nothing to do.\n"), "{live}");
-    let masters = "redis-cli -h 10.0.0.1 -p 26380 SENTINEL MASTERS";
-    assert!(!person.until(masters, "flags\nmaster\n").contains("last-error"));
-    person.until(
-        "redis-cli -h 10.0.0.1 -p 26380 SENTINEL REPLICAS orders-1",
-        "synced\n1\n",
-    );
-
-    let stop = page.take("systemctl disable --now redis-sentinel");
-    watchers.iter().for_each(|watcher| drop(watcher.types(&stop)));
-    let one = person.types(&(page.take("cfgserver group set orders-1 mode=manage") + " --dry-run"));
-    assert!(one.starts_with("Would set mode=manage"), "{one}");
-    let plan = person.types(&page.take("cfgserver import --mode manage --to"));
+    import(&mut page, person);
+    replace_sentinels(&mut page, &watchers);
+    let plan = person.types(&page.take("cfgserver import --mode manage"));
     assert!(plan.contains("mode observe -> manage"), "{plan}");
-    person.types(&page.take("cfgserver import --mode manage --apply --to"));
+    person.types(&page.take("cfgserver import --mode manage --apply"));
+    person.types(&(page.take("cfgserver group set orders-1 mode=manage") + " --dry-run"));
+    check_that_every_write_succeeded(application);
+
     servers[0].tries("redis-cli SHUTDOWN NOSAVE");
-    person.until(MASTER, "10.1.0.2");
+    person.until(LOOKUP, "10.0.1.2");
     servers[0].starts_redis(6_379);
     servers[0].until("redis-cli INFO replication", "master_link_status:up");
 
-    person.types(&page.take("cfgserver import --mode observe --apply --to"));
-    person.types(&page.take("cfgserver export --from"));
-    watch(&person.types("cat groups.conf"));
-    person.until(
-        "redis-cli -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders-1",
-        "10.1.0.2",
-    );
+    roll_back(&mut page, &watchers);
+    person.until(LOOKUP, "10.0.1.2");
     page.take("cfgserver import --help");
     page.end();
+}
+
+fn write_sentinel_conf(watcher: &Machine, groups: &str) {
+    let file = format!("port 26379\nprotected-mode no\ndir /var/lib/redis\n{groups}\n");
+    watcher.write("/etc/redis/sentinel.conf", &file);
+}
+
+fn await_sentinels(watchers: &[Machine; 3]) {
+    for watcher in watchers {
+        watcher.until("redis-cli -p 26379 SENTINEL CKQUORUM orders-1", "OK 3 usable Sentinels");
+    }
+}
+
+fn import(page: &mut Page, person: &Machine) {
+    let plan = person.types(&page.take("cfgserver import /etc/redis/sentinel.conf"));
+    assert!(plan.contains("Nothing was done"), "{plan}");
+    let done = person.types(&page.take("cfgserver import /etc/redis/sentinel.conf --apply"));
+    assert!(done.ends_with("Done.\n"), "{done}");
+    let live = person.types(&page.take("cfgserver import --from 10.0.0.2:26379"));
+    assert!(live.ends_with("There is nothing to do.\n"), "{live}");
+    let list = page.take_example("cfgserver group list");
+    person.until(&list, " OK");
+    assert!(person.types(&list).contains("10.0.1.1:6379"));
+}
+
+fn replace_sentinels(page: &mut Page, watchers: &[Machine; 3]) {
+    let stop = page.take("systemctl disable --now redis-sentinel");
+    let edited = page.take("peers = ");
+    let restart = page.take("systemctl restart");
+    let record = page.take("cfgserver node move 1 10.0.0.1:26379");
+    for (index, watcher) in watchers.iter().enumerate() {
+        let id = index + 1;
+        watcher.types(&stop);
+        let config = watcher
+            .types(&format!("cat {CONFIG}"))
+            .replace(&format!("10.0.0.{id}:{PORT}"), &format!("10.0.0.{id}:26379"))
+            .replace(&format!("\"0.0.0.0:{PORT}"), "\"0.0.0.0:26379");
+        assert!(id > 1 || config.contains(&edited), "{config}");
+        watcher.write(CONFIG, &config);
+        watcher.types(&restart);
+        watcher.until("redis-cli -p 26379 PING", "PONG");
+        let other = &watchers[id % watchers.len()];
+        other.types(&record.replace("1 10.0.0.1", &format!("{id} 10.0.0.{id}")));
+        other.until("cfgserver status >/dev/null && echo healthy", "healthy");
+        watcher.until(LOOKUP, "10.0.1.1");
+    }
+}
+
+fn check_that_every_write_succeeded(application: &Machine) {
+    application.types("touch stop");
+    let log = application.until("cat /var/log/client.log", "stopped");
+    let replies = Vec::from_iter(log.lines().take_while(|line| *line != "stopped"));
+    assert!(replies.len() > 3, "{log}");
+    for (index, reply) in replies.iter().enumerate() {
+        assert_eq!(*reply, (index + 1).to_string());
+    }
+}
+
+fn roll_back(page: &mut Page, watchers: &[Machine; 3]) {
+    let person = &watchers[0];
+    person.types(&page.take("cfgserver import --mode observe --apply"));
+    person.types(&page.take("cfgserver export"));
+    let groups = person.types("cat groups.conf");
+    let steps = [page.take("systemctl disable"), page.take("systemctl enable")];
+    for watcher in watchers {
+        write_sentinel_conf(watcher, &groups);
+        for step in &steps {
+            watcher.types(step);
+        }
+    }
+    await_sentinels(watchers);
 }

@@ -109,10 +109,13 @@ fn headings(page: &str) -> Vec<String> {
     titles.map(address).collect()
 }
 
-/// The README and all pages of the manual.
+/// The README, the changelog and all pages of the manual.
 fn pages() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (mut pages, mut folders) = (vec![root.join("README.md")], vec![root.join("docs")]);
+    let (mut pages, mut folders) = (
+        vec![root.join("README.md"), root.join("CHANGELOG.md")],
+        vec![root.join("docs")],
+    );
     while let Some(folder) = folders.pop() {
         for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
             if path.is_dir() {
@@ -132,15 +135,19 @@ fn the_index_of_the_manual_has_every_page() {
         read("docs/README.md"),
     );
     for page in pages() {
-        // The pages directly in docs/ redirect the paths that released programs print.
-        if let Some(name) = page
-            .strip_prefix(&docs)
-            .ok()
-            .filter(|name| name.components().count() > 1)
+        if let Ok(name) = page.strip_prefix(&docs)
+            && name != Path::new("README.md")
         {
             assert!(index.contains(&format!("]({})", name.display())), "{}", name.display());
         }
     }
+}
+
+#[test]
+fn the_changelog_begins_with_this_version() {
+    let changelog = read("CHANGELOG.md");
+    let first = changelog.lines().find_map(|line| line.strip_prefix("## "));
+    assert_eq!(first, Some(env!("CARGO_PKG_VERSION")));
 }
 
 #[test]

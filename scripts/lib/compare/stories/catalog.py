@@ -1,6 +1,6 @@
 """The stories. After the last step, the group gets time to recover, and the outcome is recorded.
 
-A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/operations/failover.md supports.
+A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/internals/failover-policy.md supports.
 Down-after differs between comparisons, so a step that depends on it waits with `outlast_down_after`."""
 
 from stories.deployment import INFO_PERIOD_S, RESTART_DELAY_S, Deployment
