@@ -8,9 +8,9 @@
 //!
 //! | layer | job | start reading at |
 //! |---|---|---|
-//! | [`facts`] | says what INFO means | `facts/member.rs` |
-//! | [`rules`] | decide, and name the [`Case`] | `rules.rs`, which maps the manual's policy to modules |
-//! | [`steps`] | act: proposals, orders, wake-ups | `steps/no_failover.rs` |
+//! | `facts` | says what INFO means | `facts/member.rs` |
+//! | `rules` | decide, and name the [`Case`] | `rules.rs`, which maps the manual's policy to modules |
+//! | `steps` | act: proposals, orders, wake-ups | `steps/no_failover.rs` |
 //!
 //! An ordinary failover: `steps/no_failover.rs` finds the outage agreed, and `steps/fail_over.rs` has `rules/selection.rs` choose a replica.
 //! That grades each one (`rules/grade.rs`, by `facts/age.rs`), ranks them (`rules/rank.rs`), and asks `rules/waiting.rs`, which answers
