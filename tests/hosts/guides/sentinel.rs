@@ -43,6 +43,8 @@ pub(crate) fn follow() {
     let plan = person.types(&page.take("cfgserver import --mode manage"));
     assert!(plan.contains("mode observe -> manage"), "{plan}");
     person.types(&page.take("cfgserver import --mode manage --apply"));
+    person.types(&page.take("cfgserver group set orders-1 down-after-milliseconds=inherit"));
+    person.until("cfgserver group show orders-1 --full | grep refused-after", "1000");
     person.types(&(page.take("cfgserver group set orders-1 mode=manage") + " --dry-run"));
     check_that_every_write_succeeded(application);
 
