@@ -7,6 +7,7 @@ use cfgserver_test_support::cluster::set;
 use cfgserver_test_support::{Cluster, Group, Lab, Redis, SOON, cfgserver, shown, wait_for, wait_until};
 
 use crate::installed::{Installed, program};
+use crate::page::tested_examples;
 use crate::program::{FOLLOW, Program};
 use crate::relay::Relay;
 
@@ -22,21 +23,6 @@ async function setConfirmed(redis, key, value) {
   await redis.set(key, value);
   if ((await redis.wait(1, 0)) < 1) throw new Error("not confirmed");
 }"#;
-
-/// The title and the code of each section of the page that has code and is not marked as untested.
-fn tested_forms() -> Vec<(&'static str, &'static str)> {
-    let mut forms = Vec::new();
-    for section in PAGE.split("\n## ").skip(1) {
-        let (title, text) = section.split_once('\n').unwrap();
-        if let Some(block) = text.split("```").nth(1)
-            && !text.contains("**Not tested.**")
-        {
-            let (_language, code) = block.split_once('\n').unwrap();
-            forms.push((title, code));
-        }
-    }
-    forms
-}
 
 /// The command that runs a function for a client of the page, or `None` if the client is not installed.
 fn command(installed: &Installed, client: &str, code: &str) -> Option<Command> {
@@ -127,7 +113,7 @@ fn a_crash_loses_a_confirmed_write_with_a_naive_wait_and_none_with_the_forms_of_
     let (mut group, relay) = start_group(&world, &mut cluster);
     let mut naive = Writer::start("naive ioredis", naive, &cluster);
     let mut safe = Vec::new();
-    for (client, code) in tested_forms() {
+    for (client, code) in tested_examples(PAGE) {
         if let Some(command) = command(&installed, client, code) {
             safe.push(Writer::start(client, command, &cluster));
         }

@@ -42,4 +42,4 @@ async function write(add) {
 const { NODES_USER: username, NODES_PASSWORD: password, NODES_CA } = process.env;
 const access = { username, password, ca: NODES_CA && fs.readFileSync(NODES_CA) };
 
-module.exports = { report, look, write, access };
+module.exports = { PAUSE_MS, report, look, write, access };
