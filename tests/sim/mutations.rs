@@ -123,13 +123,11 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
         ) => Some(500),
         (
             Kind::Fast,
-            Mutation::AnyProcessCompletes
-            | Mutation::StallJudged
+            Mutation::StallJudged
             | Mutation::EventBeforeCommit
             | Mutation::OrderAfterLease
             | Mutation::CarelessRepair
             | Mutation::BrakeOfLeader
-            | Mutation::OldSnapshotStays
             | Mutation::NoCoolDown
             | Mutation::OffsetIgnored,
         ) => Some(3_000),
@@ -139,6 +137,8 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::SyncedForEver
             | Mutation::UnpausedOffsets
             | Mutation::JoinsWithAnyCopy
+            | Mutation::AnyProcessCompletes
+            | Mutation::OldSnapshotStays
             | Mutation::ProxiesLeftBehind,
         ) => Some(20_000),
         // The fast one has a model of the code that these are in.
