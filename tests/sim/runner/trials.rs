@@ -6,6 +6,15 @@ use super::sweep::Sweep;
 use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
 
+/// Expected failures of the simulator `groups`: a seed, and how it fails.
+const FAILING_SEEDS: [(u64, &str); 2] = [
+    // A replica crashes in the cutover of a split, and restarts as a replica of the other half's primary. It is quarantined for having
+    // that group's data, and waits for an operator.
+    (5_673, "a2 does not follow a1"),
+    // The replica with the better priority was silent until just before the failover. It loses to one with the same offset.
+    (12_542, "the best replica is chosen"),
+];
+
 pub(crate) fn all() -> Vec<Trial> {
     // Simulated time does not care how slowly it passes, but the real processes of other tests do.
     _ = rustix::process::nice(19);
@@ -17,6 +26,14 @@ pub(crate) fn all() -> Vec<Trial> {
             test_in_thread(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
             test_in_thread(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
+        if simulator.name == "groups" {
+            for (seed, failure) in FAILING_SEEDS {
+                let test = name(&format!("expected_failure_seed_{seed}"));
+                trials.push(test_in_thread(test, move || {
+                    check_failing_seed(simulator, seed, failure)
+                }));
+            }
+        }
         for history in simulator.histories {
             let kind = history.fails_with.map_or("history", |_| "expected_failure");
             let test = format!("{kind}_{}", history.name.replace('-', "_"));
@@ -48,6 +65,13 @@ fn sweep(simulator: &Simulator) -> Result<(), Failed> {
     let report = sweep.run();
     sweep.print_summary(&report);
     Ok(sweep.judge(&report)?)
+}
+
+fn check_failing_seed(simulator: &Simulator, seed: u64, failure: &str) -> Result<(), Failed> {
+    match simulator.run_and_replay(seed).result {
+        Err(why) if why.contains(failure) => Ok(()),
+        other => Err(format!("seed {seed} no longer fails with \"{failure}\": {other:?}").into()),
+    }
 }
 
 fn read_page(name: &str) -> std::io::Result<String> {
