@@ -13,7 +13,8 @@ const NAMED_MAX: usize = 3;
 pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<String> {
     let mut warnings = Vec::new();
     let quorum = group.config.quorum;
-    if quorum as usize > electorate {
+    // A restored state has no nodes until its first leader has recorded them.
+    if electorate > 0 && quorum as usize > electorate {
         warnings.push(format!(
             "quorum {quorum} exceeds the {}: no automatic failover",
             count(electorate as u64, "voting node")
