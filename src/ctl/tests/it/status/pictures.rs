@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_api::status::{FleetStatus, GroupHealth, Health, ReplicationState};
+use cfgserver_api::status::{FleetStatus, GroupHealth, Health, OLD_DATA_HINT, ReplicationState};
 use cfgserver_api::view::SwitchCounts;
 use cfgserver_ctl::fleet_file::PlanDetail;
 use cfgserver_ctl::status::{Screen, StatusView, show, show_group};
@@ -83,6 +83,19 @@ fn every_view_fits_a_terminal_of_80_columns_and_loses_no_word() {
         check(&|| show(&status, &view, PlanDetail::Short));
     }
     check(&|| show_group(&group, &[]));
+}
+
+#[test]
+fn old_data_is_offered_only_to_a_group_without_a_primary() {
+    let mut fleet = fleet();
+    let explained = [format!("replica 10.2.0.1:6379: its data is old{OLD_DATA_HINT}")];
+    let offers = |fleet: &ConstructedFleet| {
+        show_group(&fleet.group_status("orders-server001"), &explained).contains("--allow-old-data")
+    };
+    assert!(!offers(&fleet), "following the advice would replace a healthy primary");
+
+    fleet.lose_primary("orders-server001", 15_000);
+    assert!(offers(&fleet));
 }
 
 #[test]
