@@ -298,7 +298,8 @@ impl SetupFault {
                  upgrade it"
             ),
             Self::NoConfigFile => {
-                "runs without a configuration file, so a restart undoes a change of its role. Start it as: redis-server /PATH/redis.conf"
+                "runs without a configuration file, so a restart undoes a change of its role. Under cfgserver run that is harmless; \
+                 otherwise start it as: redis-server /PATH/redis.conf"
                     .to_owned()
             }
             Self::UnwritableConfigFile(error) => format!(
