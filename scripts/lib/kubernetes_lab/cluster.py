@@ -133,7 +133,7 @@ def create_volumes() -> None:
     storage_class = {
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
         "metadata": {"name": "lab", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
-        "volumeBindingMode": "WaitForFirstConsumer",
+        "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": True,
     }
     volumes = []
     for number in range(VOLUMES):

@@ -360,3 +360,19 @@ def scene_nodes() -> None:
             wait_for("the new node", lambda: expect(command, run("sh", "-c", command), "OK\n"))
         release.nodes("SENTINEL", "SET", "main", "quorum", 3)
     expect("the nodes", len(json.loads(release.cfgserver("status", "--json"))["nodes"]), 5)
+
+
+def scene_volumes() -> None:
+    """The manual's steps for larger volumes restart no pod. The lab has no driver that would then grow the file systems."""
+    release = Release.with_writers("large")
+    before, size = processes(), {"resources": {"requests": {"storage": "16Gi"}}}
+    claims = [f"data-large-main-{ordinal}" for ordinal in range(3)]
+    with release.step("the volumes are resized", PAUSE_S):
+        for claim in claims:
+            run("kubectl", "patch", "pvc", claim, "--patch", json.dumps({"spec": size}))
+        run("kubectl", "delete", "statefulset", "large-main", "--cascade=orphan")
+        release.upgrade("--set", "redis.storage=16Gi")
+    template = get("statefulset", "large-main")["spec"]["volumeClaimTemplates"][0]
+    sizes = [claim["spec"]["resources"] for claim in [template, *get("pvc", *claims)["items"]]]
+    expect("the sizes of the template and the claims", sizes, [size["resources"]] * 4)
+    expect("the containers", processes(), before)
