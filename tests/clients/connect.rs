@@ -5,7 +5,7 @@ use std::process::Command;
 use cfgserver_test_support::{Cluster, Group, Lab, wait_for};
 
 use crate::door::Door;
-use crate::installed::Installed;
+use crate::installed::{Installed, php};
 use crate::page::tested_examples;
 use crate::program::{FOLLOW, Program};
 
@@ -22,6 +22,7 @@ fn command(installed: &Installed, title: &str, code: &str) -> Option<Command> {
     let mut command = match title {
         "Python: redis-py" | "Celery" => installed.python("connect.py")?,
         IOREDIS | "BullMQ" => installed.node("connect.cjs")?,
+        "PHP: phpredis" => php("connect.php")?,
         other => panic!("no program runs {other}: add one, or mark the section as not tested"),
     };
     command.args([title, code]).env("REDIS_PASSWORD", REDIS_PASSWORD);

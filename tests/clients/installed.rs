@@ -15,6 +15,13 @@ pub(crate) fn program(name: &str) -> PathBuf {
         .join(name)
 }
 
+/// A program for PHP. Its phpredis is a package of the system.
+pub(crate) fn php(name: &str) -> Option<Command> {
+    let mut command = has_program("php").then(|| Command::new("php"))?;
+    command.arg(program(name));
+    Some(command)
+}
+
 impl Installed {
     /// Finds the installed clients. Installs nothing.
     pub(crate) fn find() -> Self {
@@ -26,7 +33,7 @@ impl Installed {
         match client {
             "redis-py" | "redis-py-asyncio" => self.python(&format!("{client}.py")),
             "ioredis" | "node-redis" => self.node(&format!("{client}.cjs")),
-            "redis-rs" => Some(Command::new(self.0.get("redis-rs")?.join("redis-rs-client"))),
+            "redis-rs" => self.redis_rs("redis-rs-client"),
             "redis-cli" => has_program("redis-cli").then(|| Command::new(program("redis-cli.sh"))),
             other => panic!("no client is named {other}"),
         }
@@ -40,6 +47,11 @@ impl Installed {
         // Python would write its cache into the source folder otherwise.
         command.env("PYTHONDONTWRITEBYTECODE", "1");
         Some(command)
+    }
+
+    /// An example of `tests/clients/redis-rs`.
+    pub(crate) fn redis_rs(&self, name: &str) -> Option<Command> {
+        Some(Command::new(self.0.get("redis-rs")?.join(name)))
     }
 
     /// `ansible-playbook`.

@@ -34,6 +34,11 @@ fn command(installed: &Installed, client: &str, code: &str) -> Option<Command> {
             node
         }
         "redis-cli" => Command::new(program("wait.sh")),
+        "redis-rs" => {
+            let compiled = include_str!("redis-rs/examples/redis-rs-wait.rs");
+            assert!(compiled.contains(code), "redis-rs-wait.rs differs from the page");
+            return installed.redis_rs("redis-rs-wait");
+        }
         other => panic!("no program runs {other}: add one, or mark the section as not tested"),
     };
     command.arg(code);

@@ -6,6 +6,7 @@
 use std::io::Read;
 use std::thread::spawn;
 
+use redis::Commands;
 use redis::sentinel::SentinelServerType;
 use redis_rs_client::Handle;
 
@@ -28,7 +29,7 @@ fn main() {
     spawn(move || primary.look("primary"));
     spawn(move || replica.look("replica"));
     let key = key.clone();
-    spawn(move || writer.write(&key));
+    spawn(move || writer.write(|connection, value| connection.sadd(&key, value)));
     // Ends with whoever started it.
     let _ = std::io::stdin().read_to_end(&mut Vec::new());
 }

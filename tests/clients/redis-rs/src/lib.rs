@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use redis::sentinel::{SentinelClient, SentinelClientBuilder, SentinelServerType};
-use redis::{Commands, Connection, ConnectionAddr, InfoDict, RedisResult, TlsCertificates};
+use redis::{Connection, ConnectionAddr, InfoDict, RedisResult, TlsCertificates};
 
 const PAUSE: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_millis(200);
@@ -75,10 +75,10 @@ impl Handle {
         }
     }
 
-    /// Adds one number after another to the set `key`, and prints which were acknowledged.
-    pub fn write(&mut self, key: &str) {
+    /// Writes one number after another with `store`, and prints which were acknowledged.
+    pub fn write(&mut self, store: impl Fn(&mut Connection, u64) -> RedisResult<()>) {
         for value in 1.. {
-            match self.run(|connection| connection.sadd::<_, _, ()>(key, value)) {
+            match self.run(|connection| store(connection, value)) {
                 Ok(()) => println!(r#"{{"wrote": {value}}}"#),
                 Err(error) => println!(r#"{{"failed": {value}, "why": {:?}}}"#, error.to_string()),
             }
