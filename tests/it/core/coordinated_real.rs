@@ -4,6 +4,7 @@ mod by_command;
 mod drained;
 mod moved;
 mod stranded;
+mod upgraded;
 mod writer;
 
 use std::time::Duration;
