@@ -94,15 +94,16 @@ fn load_counts_only_where_it_is_measured() {
 #[test]
 fn a_cancelled_resharding_closes_its_slots_and_can_go_on() {
     with_each_release(|lab, program| {
-        let (shards, keys) = uneven(lab, program, &[]);
+        // A source blocks while its target is paused, and must not be replaced for that.
+        let (shards, keys) = uneven(lab, program, &["cluster-node-timeout 60000"]);
         let (node, writers) = (watcher(lab, &shards, ""), Writers::everywhere(&shards));
-        // No key arrives, so that the work cannot end first.
-        [2, 4]
-            .iter()
-            .for_each(|at| _ = shards.servers[*at].call(&["CLIENT", "PAUSE", "400", "WRITE"]));
+        let targets = |words: &[&str]| [2, 4].iter().for_each(|at| _ = shards.servers[*at].call(words));
+        // No key arrives, so that the work cannot end before it is cancelled.
+        targets(&["CLIENT", "PAUSE", "600000", "WRITE"]);
         begin(&node);
         expect(&node, &RESHARD, 1, "another operation is in progress");
         expect(&node, &["changes", "cancel", NAME], 0, "");
+        targets(&["CLIENT", "UNPAUSE"]);
         wait_finding(&node, "cluster-change-cancelled", "maintenance resume carts");
         shards.wait_closed(keys + LISTS);
         expect(&node, &["changes", "resume", NAME], 0, "");
