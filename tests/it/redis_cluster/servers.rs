@@ -265,12 +265,14 @@ impl Shards {
             });
         }
         let ids: Vec<String> = servers.iter().map(Server::id).collect();
+        let highest_epoch = format!("cluster_current_epoch:{}\r", servers.len());
         wait_until("the Redis Cluster is formed", FAILOVER, || {
             let is_settled = |server: &Server| {
                 let nodes = server.call(&["CLUSTER", "NODES"]);
                 ids.iter().all(|id| nodes.text().contains(id))
                     && nodes.text().matches("slave").count() == copies.len()
                     && server.says(&["CLUSTER", "INFO"], "cluster_state:ok")
+                    && server.says(&["CLUSTER", "INFO"], &highest_epoch)
             };
             let is_copy = |(replica, primary): &(usize, usize)| servers[*replica].copies(&servers[*primary]);
             servers.iter().all(is_settled) && copies.iter().all(is_copy)
