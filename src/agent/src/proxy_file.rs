@@ -76,6 +76,9 @@ pub struct ProxyServer {
     pub line: usize,
     /// The server whose share of the keys this server splits with it.
     pub part_of: Option<String>,
+    /// Whether another server of the pool has the same ring name. The proxy refuses such a file, but
+    /// it is a valid template if the cluster replaces the pool's servers.
+    pub is_duplicate: bool,
 }
 
 impl ProxyServer {
@@ -94,6 +97,9 @@ impl ProxyServer {
 
     /// Returns why this server's address must not be changed; `None` if it may be.
     pub fn fixed_reason(&self) -> Option<String> {
+        if self.is_duplicate {
+            return Some("it appears twice in its pool, which the proxy refuses".to_owned());
+        }
         self.address.starts_with('/').then(|| match &self.name {
             Some(_) => "a Unix socket cannot track a group".to_owned(),
             None => format!(
@@ -170,6 +176,7 @@ impl Template {
         let scan = scan::scan(text, kind)?;
         let mut servers: Vec<ProxyServer> = Vec::with_capacity(scan.entries.len());
         let mut lines: BTreeMap<(String, String), usize> = BTreeMap::new();
+        let mut ring_names: BTreeMap<(&str, String), usize> = BTreeMap::new();
         for entry in &scan.entries {
             let mut server = server::read(entry, kind)?;
             let end = entry.words.last().map_or(text.len(), |word| word.bytes.end);
@@ -181,6 +188,10 @@ impl Template {
                     let fault = format!("server '{name}' appears twice in pool '{pool}', first on line {first}");
                     return Err(TemplateError::new(server.line, fault));
                 }
+            }
+            if let Some(other) = ring_names.insert((&entry.pool, server.ring_name()), servers.len()) {
+                servers[other].is_duplicate = true;
+                server.is_duplicate = true;
             }
             servers.push(server);
         }

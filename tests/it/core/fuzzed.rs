@@ -20,14 +20,6 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The parser looks for duplicates only among named servers. An edit names both by their old address, and is then refused.
-#[test]
-#[should_panic(expected = "appears twice in pool")]
-fn expected_failure_a_template_with_an_unnamed_server_twice_is_refused_only_when_edited() {
-    let (_, target) = OPEN.iter().find(|(name, _)| *name == "template").unwrap();
-    target(b"\0pool:\n  servers:\n   - 127.0.0.1:6379:1\n   - 127.0.0.1:6379:1\n");
-}
-
 #[test]
 fn the_corpus_breaks_no_rule() {
     for (name, target) in OPEN {

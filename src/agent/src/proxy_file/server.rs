@@ -27,6 +27,7 @@ fn server(entry: &ServerEntry, name: Option<String>, address: &str, weight: &str
         replicas: Vec::new(),
         line: entry.line,
         part_of: None,
+        is_duplicate: false,
     }
 }
 

@@ -225,6 +225,24 @@ fn an_unnamed_server_gets_the_name_that_keeps_its_keys_in_place() {
     assert!(reason.contains("the name '/run/a.sock:'"), "{reason}");
 }
 
+/// `nutcracker -t` refuses each of these pools, so they must not block the edits of the other servers.
+#[test]
+fn servers_with_one_ring_name_keep_their_addresses() {
+    for (first, second) in [
+        ("10.0.0.1:6379:1", "10.0.0.1:6379:2"),
+        ("10.0.0.2:6379:1 10.0.0.1:6379", "10.0.0.1:6379:1"),
+        ("cache:11211:1", "10.0.0.1:6379:1 cache"),
+    ] {
+        let text = format!("a:\n  servers:\n   - {first}\n   - {second}\nb:\n  servers:\n   - {second}\n");
+        let template = nutcracker(&text);
+        let reasons: Vec<Option<String>> = template.servers().iter().map(ProxyServer::fixed_reason).collect();
+        let twice = Some("it appears twice in its pool, which the proxy refuses".to_owned());
+        assert_eq!(reasons, [twice.clone(), twice, None], "{text}");
+        let moved = template.render(&BTreeMap::from([(2, to("10.9.9.9:1"))])).unwrap();
+        assert_eq!(nutcracker(&moved).servers()[2].address, "10.9.9.9:1");
+    }
+}
+
 #[test]
 fn a_socket_keeps_its_address() {
     let template = nutcracker(NUTCRACKER);

@@ -37,6 +37,16 @@ fn reshape(kind: ProxyKind, text: &str, pool: &str, shape: RingSpec) -> Result<S
 }
 
 #[test]
+fn a_placeholder_that_is_listed_twice_is_replaced() {
+    let text = "a:\n  servers:\n   - 127.0.0.1:1:1\n   - 127.0.0.1:1:1\n";
+    let wanted = shape(RingConfig::default(), &[("one", 1, "10.9.9.1:1")]);
+    assert_eq!(
+        reshape(ProxyKind::Nutcracker, text, "a", wanted).unwrap(),
+        "a:\n  servers:\n   - 10.9.9.1:1:1 one\n"
+    );
+}
+
+#[test]
 fn servers_appear_and_disappear_and_the_rest_stays() {
     let wanted = shape(
         rules(KeyHash::Md5, Distribution::Ketama, Some("{}")),
