@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, SOON, holds_for, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, SOON, holds_for, release, wait_until};
 
 use super::{explained, replica, scene, switches};
 
@@ -36,6 +36,41 @@ fn an_empty_primary_loses_its_role_before_its_replicas_lose_the_data() {
     for member in &group.members {
         assert_eq!(member.call(&["GET", "born"]).text(), "alpha", "on {}", member.port);
     }
+}
+
+/// Redis 6.2 does not show what it has loaded, and a client is faster than the nodes.
+#[test]
+fn an_emptied_redis_6_with_save_points_is_replaced_although_a_client_has_written_to_it() {
+    let Some((world, program)) = Lab::open().zip(release("6.2")) else {
+        return;
+    };
+    let mut cluster = Cluster::start(&world, 3);
+    let primary = Redis::start_program(&world, &program, &["appendonly no", "save 3600 1"]);
+    for number in 0..10 {
+        assert!(primary.call(&["SET", &format!("key-{number}"), "old"]).is_ok());
+    }
+    let follow = format!("replicaof 127.0.0.1 {}", primary.port);
+    let copy = Redis::start_program(&world, &program, &["appendonly no", "save 3600 1", &follow]);
+    let new = copy.port;
+    wait_until("the replica is in sync", SOON, || copy.follows(primary.port));
+    for (setting, value) in [("repl-diskless-sync", "yes"), ("repl-diskless-sync-delay", "3600")] {
+        assert!(primary.call(&["CONFIG", "SET", setting, value]).is_ok());
+    }
+    assert!(primary.call(&["CONFIG", "REWRITE"]).is_ok());
+    let mut group = Group {
+        name: "alpha".to_owned(),
+        members: vec![primary, copy],
+    };
+    cluster.monitor(&group, 30_000);
+
+    cluster.nodes.iter_mut().for_each(|node| node.freeze());
+    group.members[0].kill();
+    group.members[0].restart_empty();
+    assert!(group.members[0].call(&["SET", "key-0", "new"]).is_ok());
+    cluster.nodes.iter_mut().for_each(|node| node.thaw());
+
+    cluster.wait_primary("alpha", new);
+    assert_eq!(group.at(new).call(&["GET", "key-9"]).text(), "old");
 }
 
 #[test]

@@ -33,8 +33,9 @@ pub(crate) fn started_with_less(facts: &Facts<'_>, suspect: &SuspectPrimary) -> 
     let last = samples.and_then(|(seen, ids)| seen.offset_history.key_counts(&ids.replid).last());
     match suspect.began_with {
         InitialData::AtMost(_) => record.non_empty,
-        // Redis before 7.0 also looks blank when all its keys have expired, so require keys without an expiry.
-        InitialData::Blank => record.non_empty && last.is_some_and(|count| count.keys > count.volatile_keys),
+        InitialData::LastingAtMost(loaded) => {
+            record.non_empty && last.is_some_and(|count| count.keys.saturating_sub(count.volatile_keys) > loaded)
+        }
         InitialData::Until(saved @ 1..) if suspect.is_restarted => {
             last.is_some_and(|last| has_writes_between(saved, last.offset))
         }

@@ -69,10 +69,10 @@ pub(crate) fn missing_after_catch_up(replica: &InstanceInfo, primary: &InstanceI
     MissingKeys::between(has, wanted)
 }
 
-/// Whether any member had no keys at a later offset of the replica's stream.
-pub(crate) fn are_deleted_later(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
+/// Whether any member had at most `left` keys at a later offset of the replica's stream.
+pub(crate) fn are_deleted_later(facts: &Facts<'_>, replica: &MemberFacts<'_>, left: u64) -> bool {
     let own = &*replica.info;
-    let is_later = |keys, offset| keys == 0 && offset > own.data_offset();
+    let is_later = |keys, offset| keys <= left && offset > own.data_offset();
     let has_same_stream = |other: &InstanceInfo| match own.lineage {
         Some(_) => Kinship::between(own, other) == Kinship::Same,
         // Redis before 4.0 has no replication ids.

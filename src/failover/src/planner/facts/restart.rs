@@ -43,16 +43,18 @@ impl Start {
 
 fn initial_data_without_fork(facts: &Facts<'_>, primary: &MemberFacts<'_>) -> InitialData {
     let info = &*primary.info;
+    // Each key deleted since the start counts as a change, which bounds what the process loaded.
+    let loaded_at_most = info.keys.saturating_add(info.unsaved_changes);
+    let may_have_loaded_nothing = info.loaded == LoadedKeys::AtLeast(0);
     if primary.history.is_recent() {
         InitialData::Unknown
     } else if info.loaded_nothing() {
         InitialData::AtMost(0)
-    } else if facts.is_ephemeral(primary.address) && info.loaded == LoadedKeys::AtLeast(0) {
-        // Even without persistence, the primary may have loaded the RDB of its last full sync. Each key deleted
-        // since counts as a change, which bounds what it loaded.
-        InitialData::AtMost(info.keys + info.unsaved_changes)
-    } else if info.is_blank() {
-        InitialData::Blank
+    } else if facts.is_ephemeral(primary.address) && may_have_loaded_nothing {
+        // Even without persistence, the primary may have loaded the RDB of its last full sync.
+        InitialData::AtMost(loaded_at_most)
+    } else if may_have_loaded_nothing || info.is_blank() {
+        InitialData::LastingAtMost(loaded_at_most)
     } else if matches!(info.loaded, LoadedKeys::Snapshot(_)) {
         // A snapshot without a replication position predates the first replica.
         InitialData::Until(0)

@@ -75,7 +75,7 @@ fn is_compared(facts: &Facts<'_>, primary: &MemberFacts<'_>, start: &Start) -> b
 fn new_suspect(facts: &Facts<'_>, primary: &MemberFacts<'_>, start: &Start) -> SuspectPrimary {
     let started_at = facts.now.minus(primary.info.uptime_s.saturating_mul(1_000));
     // What a process loaded says nothing about its data if it was promoted since.
-    let was_promoted_since = start.began_with.is_empty() && !start.is_restarted;
+    let was_promoted_since = !start.is_restarted && !matches!(start.began_with, InitialData::Until(_));
     SuspectPrimary {
         at: facts.now,
         is_restarted: start.is_restarted,
@@ -123,7 +123,7 @@ pub(crate) fn compare(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Decision<
     }
     match suspect.began_with {
         InitialData::AtMost(loaded) => pair.against_empty_primary(loaded),
-        InitialData::Blank => pair.against_blank_primary(),
+        InitialData::LastingAtMost(loaded) => pair.against_few_keys(loaded),
         InitialData::Until(_) => pair.against_snapshot(),
         InitialData::Unknown if pair.is_predecessor_with_files() => pair.unless_too_late(Case::PredecessorHasFiles),
         InitialData::Unknown => Case::NoPosition.so(Fate::Stays),
@@ -151,7 +151,7 @@ impl Pair<'_, '_, '_> {
     /// The primary has loaded at most this many keys.
     fn against_empty_primary(&self, loaded: u64) -> Decision<Fate> {
         let has_more_keys = self.replica.info.keys > loaded || self.is_predecessor_with_files();
-        if !has_more_keys || are_deleted_later(self.facts, self.replica) {
+        if !has_more_keys || are_deleted_later(self.facts, self.replica, 0) {
             return Case::NoMoreKeys.so(Fate::Stays);
         }
         if self.replica.origin == Origin::Unknown {
@@ -160,15 +160,15 @@ impl Pair<'_, '_, '_> {
         self.unless_too_late(Case::ReplicaHasTheKeys)
     }
 
-    /// The primary has no keys, but does not show whether it has loaded any. Only lasting keys of a replica in sync prove a loss.
-    fn against_blank_primary(&self) -> Decision<Fate> {
+    /// The primary may have loaded a snapshot, with at most this many lasting keys. Only a replica in sync that has more proves a loss.
+    fn against_few_keys(&self, loaded: u64) -> Decision<Fate> {
         let replica = self.replica;
         let was_in_sync =
             replica.link != Link::Master && replica.record.old.is_none() && replica.process != Process::Restarted;
-        if !was_in_sync || !replica.info.has_lasting_keys() {
+        if !was_in_sync || replica.info.lasting_keys() <= loaded || are_deleted_later(self.facts, replica, loaded) {
             return Case::KeysMayHaveExpired.so(Fate::Stays);
         }
-        self.against_empty_primary(0)
+        self.against_empty_primary(loaded)
     }
 
     /// The primary has loaded a snapshot. The side that would lose fewer bytes of replication stream gives way.
@@ -225,9 +225,9 @@ pub(crate) fn is_outdone(facts: &Facts<'_>) -> bool {
 pub(crate) fn promoted_meanwhile(facts: &Facts<'_>) -> Option<Address> {
     let (group, suspect) = (facts.group, facts.state.suspect_primary.as_ref()?);
     let is_unused = match suspect.began_with {
-        InitialData::AtMost(0) | InitialData::Blank => suspect.is_emptied,
+        InitialData::AtMost(0) | InitialData::LastingAtMost(0) => suspect.is_emptied,
         InitialData::Until(_) => written_since_snapshot(facts.primary()?, suspect) == 0,
-        InitialData::AtMost(_) | InitialData::Unknown => return None,
+        InitialData::AtMost(_) | InitialData::LastingAtMost(_) | InitialData::Unknown => return None,
     };
     if !suspect.is_restarted || !is_unused && facts.now >= suspect.replaceable_until {
         return None;

@@ -32,8 +32,8 @@ pub(crate) struct SuspectPrimary {
 pub(crate) enum InitialData {
     /// No keys; or before Redis 7, which does not show what it loaded, at most this many.
     AtMost(u64),
-    /// [No keys](cfgserver_model::InstanceInfo::is_blank), perhaps because they had expired.
-    Blank,
+    /// At most this many keys without a TTL. Redis before 7.0 does not show how many others had expired.
+    LastingAtMost(u64),
     /// The group's history up to this offset.
     Until(u64),
     /// An append-only file, or a snapshot before Redis 7.
@@ -42,14 +42,14 @@ pub(crate) enum InitialData {
 
 impl InitialData {
     pub(crate) fn is_empty(self) -> bool {
-        matches!(self, Self::AtMost(_) | Self::Blank)
+        matches!(self, Self::AtMost(_) | Self::LastingAtMost(0))
     }
 
     /// Returns the offset up to which the primary is known to have had the group's history.
     pub(crate) fn end(self) -> u64 {
         match self {
             Self::Until(end) => end,
-            Self::AtMost(_) | Self::Blank | Self::Unknown => 0,
+            Self::AtMost(_) | Self::LastingAtMost(_) | Self::Unknown => 0,
         }
     }
 }

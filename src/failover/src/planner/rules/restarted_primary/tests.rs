@@ -289,6 +289,17 @@ fn without_a_position_a_primary_stays_unless_it_loaded_nothing() {
     assert!(is_replaced(false, |_, _| {}), "no keys and no changes");
     assert!(!is_replaced(false, |_, replica| replica.volatile_keys = replica.keys));
     assert!(!is_replaced(false, |primary, _| primary.unsaved_changes = 100));
+    // Clients write before any node has seen the new process.
+    assert!(is_replaced(false, |primary, _| (
+        primary.keys,
+        primary.unsaved_changes
+    ) = (40, 59)));
+    assert!(
+        !is_replaced(false, |primary, replica| {
+            (primary.keys, primary.unsaved_changes, replica.volatile_keys) = (40, 59, 1);
+        }),
+        "it may have loaded the other 99, and clients deleted 59"
+    );
     // A primary without persistence still loads the RDB of its last full sync. The replica has 100 keys.
     assert!(is_replaced(true, |primary, _| (
         primary.keys,
@@ -298,6 +309,11 @@ fn without_a_position_a_primary_stays_unless_it_loaded_nothing() {
         !is_replaced(true, |primary, _| (primary.keys, primary.unsaved_changes) = (40, 60)),
         "it may have loaded them all, and clients deleted 60"
     );
-    assert!(is_replaced(false, |primary, _| primary.aof = AofState::Created));
-    assert!(!is_replaced(false, |primary, _| primary.aof = AofState::InUse));
+    // With an append-only file, INFO shows nothing about what was loaded.
+    assert!(is_replaced(false, |primary, _| {
+        (primary.aof, primary.loaded) = (AofState::Created, LoadedKeys::Unknown);
+    }));
+    assert!(!is_replaced(false, |primary, _| {
+        (primary.aof, primary.loaded) = (AofState::InUse, LoadedKeys::Unknown);
+    }));
 }
