@@ -54,6 +54,8 @@ struct Book {
     history: History,
     addresses: BTreeMap<String, String>,
     ready: bool,
+    /// How many moves still wait for the role of their new address.
+    unverified_moves: usize,
 }
 
 impl Proxy {
@@ -68,6 +70,11 @@ impl Proxy {
 
     pub(crate) fn ready(&self) -> bool {
         self.lock().ready
+    }
+
+    /// Whether the history has the role of every address that [`Plan::verify`] has asked.
+    pub(crate) fn verified(&self) -> bool {
+        self.lock().unverified_moves == 0
     }
 
     /// Looks at the history without a copy.
@@ -144,6 +151,7 @@ impl Driver {
             },
             addresses: plan.double.addresses(),
             ready: plan.double.ready(),
+            unverified_moves: 0,
         };
         let proxy = Proxy {
             name: plan.name,
@@ -357,6 +365,7 @@ impl Drive {
         if self.verify {
             let (proxy, group, address) = (self.proxy.clone(), group.clone(), to.clone());
             let asked = now();
+            proxy.lock().unverified_moves += 1;
             self.handle.spawn(async move {
                 let master = Roles::is_master(address.clone()).await;
                 proxy.note(Happening::Role {
@@ -365,6 +374,7 @@ impl Drive {
                     asked,
                     master,
                 });
+                proxy.lock().unverified_moves -= 1;
             });
         }
         self.proxy.note(Happening::Moved { group, from, to });

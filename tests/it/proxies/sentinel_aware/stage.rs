@@ -188,11 +188,12 @@ impl Stage {
     }
 
     /// Waits until every proxy is connected, serves, and has every group where it is.
+    /// Its moves are verified by then, so that a test may kill a primary at once.
     #[track_caller]
     pub(crate) fn wait_settled(&mut self) -> Instant {
         let truth = self.truth();
         for proxy in &self.proxies {
-            let settled = || proxy.connected() && proxy.ready() && proxy.addresses() == truth;
+            let settled = || proxy.connected() && proxy.ready() && proxy.addresses() == truth && proxy.verified();
             let deadline = now() + FAILOVER;
             while !settled() {
                 assert!(
