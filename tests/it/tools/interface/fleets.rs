@@ -585,6 +585,29 @@ fn the_commands_for_groups_and_confirmed_writes_stay_compatible() {
     session.finish();
 }
 
+#[test]
+fn the_checks_of_instances_and_the_protection_from_local_accounts_stay_compatible() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(mut session) = Session::start(&lab, "checks", "0.7.0") else {
+        return;
+    };
+    let _instances = session.pair("a", [EAST, WEST]);
+    session.run("new", &["maintenance resume", "group add shop-a {a1} --quorum 1 --json"]);
+    wait_for_replica(&session);
+    session.run(
+        "healthy",
+        &[
+            "group add shop-a {a1} --json",
+            "CFG CHECK shop-a",
+            "CFG CHECK shop-a REWRITE",
+            "switchover shop-a --dry-run --json",
+            "failover shop-a --dry-run --json",
+            "user protect-local --dry-run --json",
+        ],
+    );
+    session.finish();
+}
+
 /// Starts a Redis Cluster of one shard, `{primary}` and `{replica}`, and an empty `{spare}`.
 fn start_redis_cluster(session: &mut Session) -> [Redis; 3] {
     let [(primary, bus), (replica, _), (spare, _)] =

@@ -69,7 +69,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
 
 /// A directory of each format and release, packed when it was new. They are never made anew: what they hold must stay
 /// readable. Those of 0.2.0 and later have a record of every kind of their release.
-const PACKED: [&str; 7] = [
+const PACKED: [&str; 8] = [
     "directory-format-1",
     "directory-format-2",
     "directory-0.2.0",
@@ -77,6 +77,7 @@ const PACKED: [&str; 7] = [
     "directory-0.4.0",
     "directory-0.5.0",
     "directory-0.6.0",
+    "directory-0.7.0",
 ];
 
 /// Packs a directory with tables, a log, a purge and a snapshot.
@@ -163,6 +164,17 @@ fn the_directory_of_0_6_0_has_every_kind_of_record_and_no_field_is_dropped() {
     assert!(confirmed.members.values().all(|member| member.files.is_some()));
     let exited = state.group_named("exited").unwrap();
     assert_eq!(exited.failover.as_ref().unwrap().kind, FailoverKind::Exited);
+}
+
+#[test]
+fn the_directory_of_0_7_0_has_every_kind_of_record_and_no_field_is_dropped() {
+    let state = keeps_every_record("directory-0.7.0", "acdghmpruy");
+    assert!(state.header().shared.protect_local);
+    assert_eq!(state.header().initial_defaults.config().down_after_ms, 40_000);
+    let confirmed = state.group_named("confirmed").unwrap();
+    assert_eq!(confirmed.config.refused_after_ms, 30_000);
+    assert_eq!(confirmed.durability.as_ref().unwrap().fences.len(), 2);
+    assert!(state.group_named("exited").unwrap().switches[0].to_replid.is_some());
 }
 
 fn keeps_every_record(name: &str, expected_kinds: &str) -> State {
