@@ -5,6 +5,7 @@ import json
 import os
 import platform
 import random
+import shutil
 import signal
 import sys
 import time
@@ -17,6 +18,9 @@ import defaults.report
 import defaults.runner
 import emptied
 import enclosure
+import healthy.catalog
+import healthy.report
+import healthy.runner
 import measures
 import partitions.report
 import partitions.runner
@@ -32,10 +36,11 @@ from servers.resp import Closed
 from stories import report, runner
 from stories.catalog import STORIES
 from stories.deployment import DOWN_AFTER_MS
-from stories.planes import INIT_DOWN_AFTER_MS, Earlier, InitCluster, PlainSentinel
+from stories.planes import Earlier, EarlierInitCluster, InitCluster, PlainSentinel
 
 PAIRED = {"killed": measures.killed, "hung": measures.hung, "planned": measures.planned, "many": measures.many}
 OWN = {"leader_killed": measures.leader_killed, "leader_and_primary": measures.leader_and_primary}
+ALL_STORIES = [*STORIES, *healthy.catalog.STORIES]
 
 
 def arguments():
@@ -53,17 +58,18 @@ def arguments():
                         help="measure seconds without writes instead, with no setting on either side: a cluster from `cfgserver init`, "
                              "and Sentinels with only `sentinel monitor`. Exits with 1 if a run of cfgserver misses its target, or ends "
                              "with an unhealthy group. Takes about 5 minutes, and needs root and nftables. The faults (default: all) "
-                             f"and their targets: {', '.join(f'{fault.name} ({fault.target_s:g} s)' for fault in FAULTS.values())}. "
-                             "With --stories: run the stories on a cluster from `cfgserver init` without settings, and give Sentinel "
-                             f"the same down-after, {INIT_DOWN_AFTER_MS} ms; otherwise both get {DOWN_AFTER_MS} ms")
+                             f"and their targets: {', '.join(f'{fault.name} ({fault.target_s:g} s)' for fault in FAULTS.values())}; "
+                             "a hang must also take no longer than under Sentinel. With --stories: run the failure stories with no "
+                             f"setting on either side; otherwise both get a down-after of {DOWN_AFTER_MS} ms")
     parser.add_argument("--proxies", action="store_true", help="measure outages for clients of a proxy instead")
     parser.add_argument("--emptied", action="store_true",
                         help="measure instead whether data survives when a primary restarts without it")
     parser.add_argument("--case", action="append", default=[], metavar="NAME=VALUE,...",
                         help="with --emptied: use only these values of a setting, and defaults for the others (repeatable)")
-    parser.add_argument("--stories", nargs="*", choices=STORIES, metavar="NAME",
-                        help="run failure stories instead (default: all), and exit with 1 if one ends worse than under Sentinel "
-                             f"without a stated reason. The stories: {', '.join(STORIES)}")
+    parser.add_argument("--stories", nargs="*", choices=ALL_STORIES, metavar="NAME",
+                        help="run stories instead (default: all), and exit with 1 if one ends worse than under Sentinel "
+                             f"without a stated reason. The failure stories: {', '.join(STORIES)}. The stories in which nothing is broken "
+                             f"always run with no setting on either side, and need root, nftables and cc: {', '.join(healthy.catalog.STORIES)}")
     parser.add_argument("--partitions", nargs="*", choices=LAYOUTS, metavar="LAYOUT",
                         help="count the writes that a network partition loses instead, under Sentinel and under cfgserver without and "
                              "with confirming-replicas. Exits with 1 if cfgserver with the setting loses a write that WAIT confirmed or "
@@ -75,10 +81,11 @@ def arguments():
     parser.add_argument("--seed", type=int, metavar="N",
                         help="with --random: repeat the faults of an earlier run, though not their exact timing (default: a new seed)")
     parser.add_argument("--jobs", type=int, metavar="N",
-                        help="number of concurrent runs of --stories (default 3), --partitions (default 4) or --defaults (default 10)")
+                        help="number of concurrent runs of --stories (default 3, and 6 for those without settings), --partitions (default 4) "
+                             "or --defaults (default 10)")
     parser.add_argument("--earlier", metavar="FILE",
                         help="with --stories: also run them with this cfgserver, such as the last release, and exit with 1 if one ends "
-                             "worse than with it. It gets the same settings as Sentinel")
+                             "worse than with it. It gets the same settings as Sentinel, or those of its own `init`")
     parser.add_argument("--baseline", type=baseline, metavar="FILE",
                         help="with --stories: take Sentinel's outcomes from the raw numbers of an earlier run, and those of its "
                              "--earlier program unless one is given")
@@ -97,6 +104,12 @@ def arguments():
         parser.error("--earlier needs --stories and an executable file")
     if given.baseline and given.baseline.defaults != (given.defaults is not None):
         parser.error(f"--baseline has other timings: it was measured {'with' if given.baseline.defaults else 'without'} --defaults")
+    if given.stories is not None and any(name in healthy.catalog.STORIES for name in given.stories or ALL_STORIES):
+        missing = enclosure.missing_requirements()
+        if not shutil.which("cc"):
+            missing.append("cc")
+        if missing:
+            parser.error(f"the stories in which nothing is broken need {', '.join(missing)}; to run only failure stories, name them")
     if given.defaults is not None:
         if given.partitions is not None or given.emptied or given.proxies or given.measure:
             parser.error("--defaults cannot be combined with --partitions, --emptied, --proxies or --measure")
@@ -158,14 +171,14 @@ def main():
     finally:
         with open(raw, "w", encoding="utf-8") as file:
             facts = {"machine": platform.platform(), "cpus": os.cpu_count(), "runs": given.runs, "defaults": given.defaults is not None,
-                     "results": results}
+                     "sentinel_defaults": given.defaults is not None, "results": results}
             json.dump(facts, file, indent=1)
-    page = report if given.stories is not None else emptied if given.emptied else proxied if given.proxies else table
+    page = emptied if given.emptied else proxied if given.proxies else table
     if given.partitions is not None:
         page = partitions.report
-    elif given.defaults is not None and given.stories is None:
+    elif given.defaults is not None:
         page = defaults.report
-    text, reached = report.lines(results, given.defaults is not None) if page is report else page.lines(results)
+    text, reached = page.lines(results) if given.stories is None else story_tables(results, given.defaults is not None)
     print()
     print("\n".join(text))
     print(f"raw numbers: {raw}")
@@ -189,17 +202,31 @@ def cases(given):
 
 def run_stories(given: argparse.Namespace, planes: list[runner.PlaneType], logs: Path, results: runner.Results, failed: list[str]) -> None:
     """Runs the selected stories, and keeps the logs of all processes."""
-    results.update((name, {}) for name in given.stories or STORIES)
+    results.update((name, {}) for name in given.stories or ALL_STORIES)
     if given.baseline:
         reused = [Sentinel.name] if given.earlier else [Sentinel.name, Earlier.name]
         for name, outcomes in results.items():
             outcomes.update((plane, outcome) for plane, outcome in given.baseline.results.get(name, {}).items() if plane in reused)
+    plain_planes: list[runner.PlaneType] = [plane for plane in (PlainSentinel, InitCluster) if given.only in (None, plane.name)]
     if given.earlier:
-        planes = [*planes, Earlier]
+        planes = [*planes, Earlier if given.defaults is None else EarlierInitCluster]
+        plain_planes.append(EarlierInitCluster)
     say(f"logs: {logs}")
-    runs = [(STORIES[name], plane) for name, outcomes in results.items() for plane in planes if plane.name not in outcomes]
-    down_after_ms = DOWN_AFTER_MS if given.defaults is None else INIT_DOWN_AFTER_MS
-    runner.run_all(runs, down_after_ms, given.jobs or 3, logs, results, failed)
+    runs = [(STORIES[name], plane) for name in results if name in STORIES for plane in planes if plane.name not in results[name]]
+    runner.run_all(runs, given.jobs or (3 if given.defaults is None else 6), logs, results, failed)
+    healthy_runs = [healthy.runner.Run(name, plane) for name in results if name in healthy.catalog.STORIES
+                    for plane in plain_planes if plane.name not in results[name]]
+    healthy.runner.run_all(healthy_runs, given.jobs or 6, logs, results, failed)
+
+
+def story_tables(results: runner.Results, has_defaults: bool) -> tuple[list[str], bool]:
+    """Returns a table for each kind of story that was selected, and whether all verdicts are acceptable."""
+    tables = []
+    if failures := {name: outcomes for name, outcomes in results.items() if name in STORIES}:
+        tables.append(report.lines(failures, has_defaults))
+    if unbroken := {name: outcomes for name, outcomes in results.items() if name in healthy.catalog.STORIES}:
+        tables.append(healthy.report.lines(unbroken))
+    return [line for text, _ in tables for line in [*text, ""]], all(reached for _, reached in tables)
 
 
 def run_defaults(given: argparse.Namespace, planes: list[runner.PlaneType], logs: Path, results: defaults.runner.Results,
@@ -235,6 +262,8 @@ def baseline(path: str) -> Baseline:
     """Reads the outcomes of each story from the raw numbers of an earlier run."""
     try:
         facts = json.loads(Path(path).read_text(encoding="utf-8"))
+        if facts.get("defaults") and not facts.get("sentinel_defaults"):
+            raise ValueError("Sentinel did not have its own defaults in that run")
         return Baseline({name: dict(outcomes) for name, outcomes in facts["results"].items()}, facts.get("defaults", False))
     except (OSError, ValueError, KeyError, AttributeError, TypeError) as error:
         raise argparse.ArgumentTypeError(f"cannot read the results of stories from {path}: {error}") from error

@@ -16,6 +16,7 @@ from typing import Any
 from servers.planes import Cfgserver
 from servers.processes import Redis, Workspace
 from stories.deployment import POLL_S, Cancelled
+from stories.planes import Earlier
 from stories.runner import save_logs
 
 # The servers end with their run, and the run ends with this process, also after kill -9.
@@ -40,7 +41,7 @@ def enclose(package: str, run: object, logs: Path, cancelled: threading.Event) -
         with subprocess.Popen([*ENCLOSURE, sys.executable, "-m", package], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr,
                               env=environment, start_new_session=True) as child:
             try:
-                output = exchange(child, pickle.dumps((run, Cfgserver.binary, Redis.program)), cancelled)
+                output = exchange(child, pickle.dumps((run, Cfgserver.binary, Earlier.binary, Redis.program)), cancelled)
             finally:
                 child.kill()
                 for workspace in Path(folder).iterdir():
@@ -61,11 +62,11 @@ def exchange(child: subprocess.Popen[bytes], request: bytes | None, cancelled: t
     raise Cancelled
 
 
-def run_enclosed(package: str, carry_out: Callable[[Any, Workspace], Any]) -> None:
-    """The child's side of `enclose`: reads the run, and prints its outcome, a dataclass, as JSON."""
+def run_enclosed(option: str, carry_out: Callable[[Any, Workspace], Any]) -> None:
+    """The child's side of `enclose`: reads the run, and prints its outcome, a dataclass, as JSON. `option` starts such runs."""
     # Outside of its own namespaces, a run would change the routes and the firewall of the machine.
     if os.getpid() != 1:
-        sys.exit(f"use scripts/compare --{package}")
-    run, Cfgserver.binary, Redis.program = pickle.load(sys.stdin.buffer)
+        sys.exit(f"use scripts/compare --{option}")
+    run, Cfgserver.binary, Earlier.binary, Redis.program = pickle.load(sys.stdin.buffer)
     with Workspace(keep_folder=True) as workspace:
         print(json.dumps(asdict(carry_out(run, workspace))))

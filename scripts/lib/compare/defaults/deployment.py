@@ -9,7 +9,7 @@ from servers.planes import NODES, Cfgserver
 from servers.processes import Workspace
 from servers.resp import Connection
 from stories.client import Client, look_up
-from stories.deployment import GROUP, WARM_UP_S, Deployment, Members
+from stories.deployment import GROUP, RECOVERY_S, WARM_UP_S, Deployment, Members
 from stories.instance import Instance
 from stories.outcome import Topology
 from stories.runner import PlaneType
@@ -27,6 +27,8 @@ class DefaultDeployment(Deployment):
         self.network = Network(CLIENT_HOST)
         super().__init__(workspace, plane(workspace, [self.network.hosts[node + 1] for node in range(NODES)]), threading.Event())
         self.workload = Documents()
+        # The run has already waited for writes when this time starts.
+        self.recovery_s = RECOVERY_S
         # The index of the node on the primary's host.
         self.primary_node = 0
         self.lookup_order: list[int] = []
@@ -83,6 +85,7 @@ class DefaultDeployment(Deployment):
         self.network.partition([self.primary_node + 1])
         self.primary.kill()
         self.plane.processes[self.primary_node].kill()
+        self.network.expect_silence((CLIENT_HOST, self.primary_node + 1))
 
     def outcome(self, topology: Topology) -> Outcome:
         pauses_s = interruptions(self.clients[0].gaps_s(since=self.fault_at))

@@ -14,6 +14,8 @@ class Fault:
     target_s: float
     """The most that any run of cfgserver may spend without writes."""
     inject: Callable[[DefaultDeployment], None]
+    is_bound_by_sentinel: bool = False
+    """No run of cfgserver may take longer than the slowest run of Sentinel either."""
 
 
 def kill_and_restart(d: DefaultDeployment) -> None:
@@ -31,6 +33,6 @@ FAULTS = {fault.name: fault for fault in [
     Fault("killed", "is killed", 2, lambda d: d.primary.kill()),
     Fault("killed-and-restarted", f"is killed, restarts at once, and loads for {SLOW_LOAD_S} s", 3, kill_and_restart),
     Fault("systemctl-restart", f"gets `systemctl restart`, and loads for {SLOW_LOAD_S} s", 3, restart_in_order),
-    Fault("hung", "hangs", 7, lambda d: d.primary.pause()),
+    Fault("hung", "hangs", 33, lambda d: d.primary.pause(), is_bound_by_sentinel=True),
     Fault("host-lost", "is lost with its host, and with the leader or a Sentinel", 7, DefaultDeployment.lose_host),
 ]}

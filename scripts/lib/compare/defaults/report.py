@@ -16,8 +16,14 @@ def figures(outcomes: Sequence[Outcome]) -> list[str]:
             shown([outcome.lost_writes for outcome in outcomes if outcome.lost_writes is not None])]
 
 
-def misses(fault: Fault, outcome: Outcome) -> bool:
-    return bool(outcome.defect) or outcome.without_writes_s() > fault.target_s
+def target_s(fault: Fault, sentinel: Sequence[Outcome]) -> float:
+    if fault.is_bound_by_sentinel and sentinel:
+        return min(fault.target_s, max(outcome.without_writes_s() for outcome in sentinel))
+    return fault.target_s
+
+
+def misses(limit_s: float, outcome: Outcome) -> bool:
+    return bool(outcome.defect) or outcome.without_writes_s() > limit_s
 
 
 def remarks(fault: Fault, plane_name: str, outcomes: Sequence[Outcome]) -> list[str]:
@@ -34,9 +40,10 @@ def lines(results: Results) -> tuple[list[str], bool]:
     for name, found in results.items():
         fault = FAULTS[name]
         theirs, ours = ([Outcome(**fields) for fields in found.get(plane.name, [])] for plane in (Sentinel, Cfgserver))
-        missed = sum(misses(fault, outcome) for outcome in ours)
+        limit_s = target_s(fault, theirs)
+        missed = sum(misses(limit_s, outcome) for outcome in ours)
         verdict = f", MISSED in {missed} of {len(ours)} runs" if missed else ""
-        rows.append([fault.summary, *figures(theirs), *figures(ours), f"{fault.target_s:g} s{verdict}"])
+        rows.append([fault.summary, *figures(theirs), *figures(ours), f"{round(limit_s, 1):g} s{verdict}"])
         notes += remarks(fault, Sentinel.name, theirs) + remarks(fault, Cfgserver.name, ours)
         reached &= not missed
     header, *body = (f"| {' | '.join(row)} |" for row in [HEADER, *rows])

@@ -1,5 +1,6 @@
 """Pretend hosts on loopback addresses, and the cuts between them. Only for a process with a new network namespace."""
 
+import socket
 from collections.abc import Collection, Iterable
 
 from servers.processes import Host, execute
@@ -15,6 +16,9 @@ table ip partitions {
 }
 """
 HEAL = "flush set ip partitions cuts\n"
+# No server listens on this port, so a reachable host refuses at once.
+CLOSED_PORT = 1
+SILENCE_S = 0.2
 
 Link = tuple[int, int]
 
@@ -42,6 +46,22 @@ class Network:
         """Separates these hosts from all others, in place of the earlier cuts."""
         links = [(inner, outer) for inner in side for outer in self.hosts if outer not in side]
         execute("nft", "-f", "-", script=HEAL + self._cut_command(links))
+
+    def isolate(self, hosts: Collection[int]) -> None:
+        """Separates each of these hosts from every other host, in place of the earlier cuts."""
+        links = [(one, other) for one in hosts for other in self.hosts if other != one]
+        execute("nft", "-f", "-", script=HEAL + self._cut_command(links))
+
+    def expect_silence(self, link: Link) -> None:
+        """Raises an error unless the packets between two hosts are dropped."""
+        source, target = (self.hosts[number].address for number in link)
+        try:
+            socket.create_connection((target, CLOSED_PORT), SILENCE_S, (source, 0)).close()
+        except TimeoutError:
+            return
+        except ConnectionRefusedError:
+            pass
+        raise RuntimeError(f"{target} still replies to {source}")
 
     def cut(self, link: Link) -> None:
         """Separates two hosts, in addition to the earlier cuts."""

@@ -1,7 +1,7 @@
 """The stories. After the last step, the group gets time to recover, and the outcome is recorded.
 
 A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/internals/failover-policy.md supports.
-Down-after differs between comparisons, so a step that depends on it waits with `outlast_down_after`."""
+Down-after differs between comparisons, so a step that depends on it waits with `outlast_down_after`. With no setting, that is Sentinel's."""
 
 from stories.deployment import INFO_PERIOD_S, RESTART_DELAY_S, Deployment
 from stories.instance import AOF, NO_PERSISTENCE
@@ -12,6 +12,7 @@ from stories.workloads import Batches, Documents, EmptyQueue, FullCache, RateLim
 __all__ = ["STORIES"]
 
 CACHE = (*NO_PERSISTENCE, *FullCache.CONFIG)
+HANG = TradeOff("A process that hangs looks like a busy one, and gets as long as under Sentinel.", extra_downtime_s=25)
 
 
 # --- crashes and planned work ---
@@ -109,7 +110,7 @@ def restart_with_slow_load(d: Deployment) -> None:
 
 @story()
 def restart_with_short_ttls(d: Deployment) -> None:
-    """A primary with AOF is stopped for 3 s, twice, and most keys expire meanwhile; down-after is 30 s."""
+    """A primary with AOF is stopped for 3 s, twice, and most keys expire meanwhile; at equal settings, down-after is 30 s."""
     primary, _ = d.start(config=AOF, workload=RateLimits(), down_after_ms=30_000)
     for _round in range(2):
         d.sleep(INFO_PERIOD_S)
@@ -136,7 +137,7 @@ def swinging_queue(d: Deployment) -> None:
     primary.kill()
 
 
-@story()
+@story(with_earlier_defaults=HANG)
 def empty_queue_hang(d: Deployment) -> None:
     """The primary hangs with one job left, which its successor finishes; the producer keeps its connection."""
     primary, _ = d.start(workload=EmptyQueue())
@@ -210,9 +211,9 @@ def crash_after_replica_restart(d: Deployment) -> None:
     primary.kill()
 
 
-@story()
+@story(with_earlier_defaults=HANG)
 def host_lost_during_full_sync(d: Deployment) -> None:
-    """The primary becomes unreachable for good while it sends a full sync to its replica."""
+    """The primary stops replying for good while it sends a full sync to its replica."""
     primary, replica = d.start(config=(*NO_PERSISTENCE, "repl-diskless-sync-delay 0"))
     # A slow snapshot, and a write that overflows both the replica's output buffer and the backlog.
     primary.call("CONFIG", "SET", "rdb-key-save-delay", 30_000)
@@ -269,8 +270,7 @@ def leftover_dump_file(d: Deployment) -> None:
     replica.start()
 
 
-@story(with_defaults=TradeOff("The replica was stopped first, so cfgserver gives the primary 30 s to restart, and keeps the writes that only it has.",
-                              extra_downtime_s=10))
+@story()
 def reboot_replica_first(d: Deployment) -> None:
     """Both instances reboot with AOF; the replica is back 15 s before the primary."""
     primary, replica = d.start(config=AOF)

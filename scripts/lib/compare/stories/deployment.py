@@ -13,12 +13,14 @@ from servers.resp import Connection
 from stories.client import Client, Command, look_up
 from stories.instance import RDB, Instance
 from stories.outcome import Outcome, Topology
-from stories.planes import InitCluster
+from stories.planes import InitCluster, PlainSentinel
 from stories.workloads import Documents, Records, Workload
 
 GROUP = "app"
 DOWN_AFTER_MS = 2000
 FAILOVER_TIMEOUT_MS = 10_000
+# Without settings, the steps of both systems wait for this default of Sentinel.
+SENTINEL_DOWN_AFTER_MS = 30_000
 WARM_UP_S = 3
 # Both systems read INFO every ten seconds, so they have seen a change after this time.
 INFO_PERIOD_S = 11
@@ -28,6 +30,8 @@ RESTART_DELAY_S = 0.1
 SLOW_LOAD_S = 35
 # Time to recover from a fault. Sentinel needs two failover timeouts to repeat a split election.
 RECOVERY_S = 40
+# Without settings, Sentinel may need its down-after twice. A split election takes it six minutes, which no run waits for.
+DEFAULTS_RECOVERY_S = 80
 # A group has recovered when it has been healthy for this long.
 STABLE_S = 2
 POLL_S = 0.2
@@ -56,9 +60,12 @@ def time_of_day(monotonic_s: float) -> str:
 
 
 class Deployment:
-    def __init__(self, workspace: Workspace, plane: Sentinel | Cfgserver, cancelled: threading.Event, down_after_ms: int = DOWN_AFTER_MS) -> None:
+    def __init__(self, workspace: Workspace, plane: Sentinel | Cfgserver, cancelled: threading.Event) -> None:
         self.workspace, self.plane, self.cancelled = workspace, plane, cancelled
-        self.down_after_ms = down_after_ms
+        self.group_name = GROUP
+        self.has_defaults = isinstance(plane, InitCluster | PlainSentinel)
+        self.down_after_ms = SENTINEL_DOWN_AFTER_MS if self.has_defaults else DOWN_AFTER_MS
+        self.recovery_s = DEFAULTS_RECOVERY_S if self.has_defaults else RECOVERY_S
         self.instances: list[Instance] = []
         self.clients: list[Client] = []
         self.workload: Workload = Records()
@@ -67,34 +74,29 @@ class Deployment:
 
     def start(self, instances: int = 2, config: Sequence[str] = RDB, workload: Workload | None = None, static_config: bool = False,
               down_after_ms: int | None = None) -> list[Instance]:
-        """Starts everything. Returns the instances, the primary first. `down_after_ms` is for a story about a timing of its own."""
+        """Starts everything. Returns the instances, the primary first. `down_after_ms` is ignored in a comparison of the defaults."""
         self.workload = workload or self.workload
         primary = Instance(self.workspace, config, static_config)
         self.instances.append(primary)
         self.workload.populate(primary)
         for _ in range(instances - 1):
             self.instances.append(Instance(self.workspace, [*config, f"replicaof 127.0.0.1 {primary.port}"], static_config))
-        members = Members(GROUP, primary, self.instances[1:])
+        members = Members(self.group_name, primary, self.instances[1:])
         self.plane.start()
-        self.monitor(members, self._timings(down_after_ms))
-        self.down_after_ms = down_after_ms or self.down_after_ms
-        self.clients = self.workload.start(lambda: look_up(self.plane.ports, GROUP))
+        if self.has_defaults:
+            self.monitor(members, [])
+        else:
+            self.down_after_ms = down_after_ms or self.down_after_ms
+            self.monitor(members, ["down-after-milliseconds", self.down_after_ms, "failover-timeout", FAILOVER_TIMEOUT_MS])
+        self.clients = self.workload.start(lambda: look_up(self.plane.ports, self.group_name))
         wait_until("the first write", 10, self.clients[0].is_served)
         self.sleep(WARM_UP_S)
         self.note("the group is healthy")
         return list(self.instances)
 
-    def _timings(self, own_down_after_ms: int | None) -> list[object]:
-        if not isinstance(self.plane, InitCluster):
-            return ["down-after-milliseconds", own_down_after_ms or self.down_after_ms, "failover-timeout", FAILOVER_TIMEOUT_MS]
-        if own_down_after_ms is None:
-            return []
-        # Otherwise a stopped primary would be replaced before the story's down-after has passed.
-        return ["down-after-milliseconds", own_down_after_ms, "refused-after-milliseconds", 0]
-
     def monitor(self, members: Members, settings: Sequence[object]) -> None:
         """Adds the group when its replicas are in sync, and waits until every node sees it healthy."""
-        self.expect("the initial sync", lambda: all(replica.replicates_from(members.primary) for replica in members.replicas))
+        self.await_initial_sync(members)
         self.plane.monitor(members, settings)
         self.plane.wait_healthy([members])
 
@@ -114,7 +116,7 @@ class Deployment:
         return Connection(port, timeout_s, self.host_of(port).address)
 
     def published_primary(self) -> Instance | None:
-        port = look_up(self.plane.ports, GROUP, self.connect)
+        port = look_up(self.plane.ports, self.group_name, self.connect)
         return next((instance for instance in self.instances if instance.port == port), None)
 
     def topology(self) -> Topology:
@@ -144,7 +146,7 @@ class Deployment:
 
     def note_status(self) -> None:
         if isinstance(self.plane, Cfgserver):
-            self.note(f"cfgserver status\n{self.plane.command('status', GROUP).stdout}")
+            self.note(f"cfgserver status\n{self.plane.command('status', self.group_name).stdout}")
 
     # --- waiting ---
 
@@ -164,9 +166,12 @@ class Deployment:
         if not self.poll(condition, seconds):
             raise TimeoutError(f"not within {seconds} s: {what}")
 
+    def await_initial_sync(self, members: Members) -> None:
+        self.expect("the initial sync", lambda: all(replica.replicates_from(members.primary) for replica in members.replicas))
+
     def await_recovery(self) -> Topology:
         """Waits until the group is healthy and stays so."""
-        deadline = time.monotonic() + RECOVERY_S
+        deadline = time.monotonic() + self.recovery_s
         healthy_since: float | None = None
         while True:
             topology, now = self.topology(), time.monotonic()
@@ -187,7 +192,7 @@ class Deployment:
             primary = self.published_primary()
             return None if primary is old else primary
 
-        if not (new := poll(RECOVERY_S, successor, POLL_S, self.sleep)):
+        if not (new := poll(self.recovery_s, successor, POLL_S, self.sleep)):
             raise NotRecovered
         self.note(f"the primary has moved from {old.port} to {new.port}")
         return new
@@ -196,14 +201,14 @@ class Deployment:
 
     def switch_over(self, old: Instance) -> Instance:
         """Runs SENTINEL FAILOVER, and returns the new primary when the group has recovered."""
-        self.poll(lambda: self.plane.fail_over(GROUP), RECOVERY_S)
+        self.poll(lambda: self.plane.fail_over(self.group_name), self.recovery_s)
         new = self.await_failover(old)
         self.await_recovery()
         return new
 
     def force_failover(self, to: Instance) -> None:
         """Acts as an operator who accepts the loss of data, and repeats the command until it has worked."""
-        self.poll(lambda: self.published_primary() is to or self.plane.force_failover(GROUP, to.port), RECOVERY_S)
+        self.poll(lambda: self.published_primary() is to or self.plane.force_failover(self.group_name, to.port), self.recovery_s)
 
     def start_with_slow_load(self, instance: Instance) -> None:
         """Starts an instance that has the `Documents` on its disk, and returns when it has loaded them."""

@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 from servers.processes import LOCALHOST, Host, Redis, Workspace, wait_until
@@ -24,8 +25,11 @@ class Instance(Redis):
         self.config, self.static_config = list(config), static_config
         super().__init__(workspace, host=host)
 
+    def config_file(self) -> Path:
+        return self.folder / "redis.conf"
+
     def prepare(self) -> list[object]:
-        file = self.folder / "redis.conf"
+        file = self.config_file()
         if self.static_config or not file.exists():
             self.folder.mkdir(exist_ok=True)
             file.write_text("\n".join([f"port {self.port}", f"bind {self.host.address}", f'dir "{self.folder}"', *self.config, ""]))
@@ -52,7 +56,7 @@ class Instance(Redis):
         wait_until(f"redis {self.port} exits", 30, lambda: not self.process.running())
 
     def pause(self) -> None:
-        """Makes the server unreachable: its connections stay open, and nothing replies."""
+        """Makes the server hang: nothing replies, but its connections stay open and its kernel acknowledges packets."""
         self._signal(signal.SIGSTOP)
         self.paused = True
 

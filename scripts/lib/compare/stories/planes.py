@@ -7,9 +7,6 @@ from typing import Any
 from servers.planes import QUORUM, Cfgserver, Sentinel, expect_ok
 from servers.processes import execute
 
-# The down-after that `cfgserver init` gives a cluster.
-INIT_DOWN_AFTER_MS = 5000
-
 
 class InitCluster(Cfgserver):
     """Nodes that start from the unchanged files of `cfgserver init`, and get groups from `cfgserver group add`."""
@@ -50,3 +47,7 @@ class Earlier(Cfgserver):
 
     name = "earlier-cfgserver"
     binary = None
+
+
+class EarlierInitCluster(InitCluster, Earlier):
+    """The other program, with the files and defaults of its own `init`."""

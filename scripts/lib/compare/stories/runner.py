@@ -21,13 +21,13 @@ PlaneType = type[Sentinel] | type[Cfgserver]
 Results = dict[str, dict[str, dict[str, Any]]]
 
 
-def run_all(runs: Sequence[tuple[Story, PlaneType]], down_after_ms: int, jobs: int, logs: Path, results: Results, failed: list[str]) -> None:
+def run_all(runs: Sequence[tuple[Story, PlaneType]], jobs: int, logs: Path, results: Results, failed: list[str]) -> None:
     """Adds each outcome to `results`, and a line to `failed` for each run that could not be staged."""
 
     def record(pair: tuple[Story, PlaneType], cancelled: threading.Event) -> None:
         story, plane = pair
         try:
-            outcome = run(story, plane, down_after_ms, logs / story.name / plane.name, cancelled)
+            outcome = run(story, plane, logs / story.name / plane.name, cancelled)
         except (RuntimeError, OSError, Closed) as error:
             failed.append(f"{story.name} with {plane.name}: {error}")
             say(f"failed: {story.name} with {plane.name}: {error}")
@@ -38,11 +38,11 @@ def run_all(runs: Sequence[tuple[Story, PlaneType]], down_after_ms: int, jobs: i
     run_concurrently(runs, jobs, record)
 
 
-def run(story: Story, plane: PlaneType, down_after_ms: int, logs: Path, cancelled: threading.Event) -> Outcome:
+def run(story: Story, plane: PlaneType, logs: Path, cancelled: threading.Event) -> Outcome:
     with contextlib.ExitStack() as cleanup:
         workspace = cleanup.enter_context(Workspace())
         cleanup.callback(save_logs, Path(workspace.folder), logs)
-        deployment = Deployment(workspace, plane(workspace), cancelled, down_after_ms)
+        deployment = Deployment(workspace, plane(workspace), cancelled)
         cleanup.callback(deployment.close)
         try:
             story.steps(deployment)

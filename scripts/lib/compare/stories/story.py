@@ -15,19 +15,31 @@ class Story:
     summary: str
     steps: Steps
     trade_off: TradeOff
+    """Against Sentinel, at equal settings."""
     defaults_trade_off: TradeOff
-    """A cost that only the timings of `cfgserver init` have."""
+    """Against Sentinel, with no setting on either side."""
+    earlier_defaults_trade_off: TradeOff
+    """Against an earlier cfgserver, with no setting on either side."""
 
 
 STORIES: dict[str, Story] = {}
 
 
-def story(trade_off: TradeOff = NO_TRADE_OFF, with_defaults: TradeOff = NO_TRADE_OFF) -> Callable[[Steps], Steps]:
+def name_of(steps: Callable[..., None]) -> str:
+    return steps.__name__.replace("_", "-")
+
+
+def summary_of(steps: Callable[..., None]) -> str:
+    return (steps.__doc__ or "").partition("\n")[0].rstrip(".")
+
+
+def story(trade_off: TradeOff = NO_TRADE_OFF, with_defaults: TradeOff = NO_TRADE_OFF,
+          with_earlier_defaults: TradeOff = NO_TRADE_OFF) -> Callable[[Steps], Steps]:
     """Registers a function as a story. The first line of its docstring appears in the table."""
 
     def register(steps: Steps) -> Steps:
-        name = steps.__name__.replace("_", "-")
-        STORIES[name] = Story(name, (steps.__doc__ or "").partition("\n")[0].rstrip("."), steps, trade_off, with_defaults)
+        name = name_of(steps)
+        STORIES[name] = Story(name, summary_of(steps), steps, trade_off, with_defaults, with_earlier_defaults)
         return steps
 
     return register

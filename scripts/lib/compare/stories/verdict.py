@@ -1,7 +1,8 @@
 """Compares the outcome of a story under cfgserver with its outcome under Sentinel, or under an earlier cfgserver."""
 
 import enum
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 
 from stories.outcome import Outcome
 
@@ -27,6 +28,8 @@ class TradeOff:
     extra_downtime_s: float = 0
     extra_primaries: int = 0
     detached_replicas: int = 0
+    extra_harm: Mapping[str, int] = field(default_factory=dict)
+    """Counts by the kind of harm, in a story in which nothing is broken."""
 
 
 NO_TRADE_OFF = TradeOff("")
