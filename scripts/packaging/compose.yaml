@@ -67,7 +67,8 @@ x-redis: &redis
       esac
       exec /opt/cfgserver/ld.so --library-path /opt/cfgserver /opt/cfgserver/cfgserver \
         run main --name "$$(hostname)" --first redis-1 --members redis-1,redis-2,redis-3 \
-        --set down-after-milliseconds=5000 --primary-listen :6379 --http-listen :9121 -- "$$@"
+        --set down-after-milliseconds=5000 --set busy-down-after-milliseconds=30000 \
+        --primary-listen :6379 --http-listen :9121 -- "$$@"
   environment:
     CFGSERVER_NODES: node-1,node-2,node-3
     CFGSERVER_NODES_PASSWORD: ${NODE_PASSWORD}

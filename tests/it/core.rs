@@ -2,6 +2,7 @@
 
 mod backup;
 mod badinput;
+mod busy_primary;
 mod chain;
 mod clients;
 mod confirmed_writes;

@@ -256,6 +256,8 @@ pub(crate) enum Event {
 /// What an instance answered to a probe.
 #[derive(Debug)]
 pub(crate) enum ProbeAnswer {
+    /// The kernel of the instance has acknowledged all requests at this time.
+    Acknowledged(u64),
     Ping(PingReply),
     Info(Arc<InstanceInfo>),
     /// The reply to `CONFIG GET`.

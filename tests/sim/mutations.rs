@@ -127,7 +127,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::EventBeforeCommit
             | Mutation::OrderAfterLease
             | Mutation::CarelessRepair
-            | Mutation::BrakeOfLeader
+            | Mutation::BusyIsDown
             | Mutation::NoCoolDown
             | Mutation::OffsetIgnored,
         ) => Some(3_000),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::NodeId;
+use cfgserver_model::{Instant, Isolation, MajorityContact, NodeId};
 
 use crate::redis::Index;
 
@@ -23,6 +23,10 @@ pub(crate) struct Net {
     pub(crate) paused: BTreeSet<NodeId>,
     /// Node to node: nothing has got through since then.
     mute: BTreeMap<(NodeId, NodeId), u64>,
+    /// Since when each node without a majority has had none.
+    isolated_since: BTreeMap<NodeId, u64>,
+    /// The last isolation of each node that has ended.
+    isolations: BTreeMap<NodeId, Isolation>,
 }
 
 impl Net {
@@ -36,6 +40,8 @@ impl Net {
             waiting: BTreeSet::new(),
             paused: BTreeSet::new(),
             mute: BTreeMap::new(),
+            isolated_since: BTreeMap::new(),
+            isolations: BTreeMap::new(),
         }
     }
 
@@ -54,6 +60,26 @@ impl Net {
                     self.mute.entry((from, to)).or_insert(now);
                 }
             }
+            let heard = (1..=self.nodes).filter(|to| self.goes(from, *to) && self.goes(*to, from));
+            // A new process has no earlier connections.
+            if heard.count() as u64 * 2 > self.nodes || self.down.contains(&from) {
+                self.isolations
+                    .extend(self.last_isolation(from, now).map(|last| (from, last)));
+                self.isolated_since.remove(&from);
+            } else {
+                self.isolated_since.entry(from).or_insert(now);
+            }
+        }
+    }
+
+    /// Returns the present or last period in which a node reached no majority, for long enough to notice.
+    pub(crate) fn last_isolation(&self, node: NodeId, now: u64) -> Option<Isolation> {
+        match self.isolated_since.get(&node) {
+            Some(since) if now - since > MajorityContact::PEER_DOWN_MS => Some(Isolation {
+                from: Instant(*since),
+                until: Instant(now),
+            }),
+            _ => self.isolations.get(&node).copied(),
         }
     }
 

@@ -23,6 +23,7 @@ pub(crate) struct GroupSettings {
     pub(crate) replicas: u64,
     pub(crate) quorum: u32,
     pub(crate) down_after_ms: u64,
+    pub(crate) busy_down_after_ms: u64,
     pub(crate) refused_after_ms: u64,
     pub(crate) reboot_down_after_ms: u64,
     pub(crate) failover_timeout_ms: u64,
@@ -147,6 +148,7 @@ impl Settings {
         }
         for group in &mut self.groups {
             group.down_after_ms = 5_000;
+            group.busy_down_after_ms = 30_000;
             group.refused_after_ms = 1_000;
             group.reboot_down_after_ms = 0;
         }
@@ -395,6 +397,7 @@ impl GroupSettings {
             replicas: *chance.pick(&[1, 2, 2, 2, 3, 4]),
             quorum: *chance.pick(&[majority, majority, majority, 1, nodes as u32]),
             down_after_ms: *chance.pick(&[500, 1_000, 1_000, 2_000, 5_000]),
+            busy_down_after_ms: 0,
             refused_after_ms: *chance.pick(&[0, 0, 100, 300]),
             reboot_down_after_ms: *chance.pick(&[0, 0, 500]),
             failover_timeout_ms: *chance.pick(&[5_000, 30_000, 180_000]),

@@ -276,7 +276,7 @@ impl Simulation {
             return self.core.push(at, Event::Pinged(link));
         }
         let meaning = if instance.loading(now) {
-            cfgserver_failover::detection::PingReply::Busy
+            cfgserver_failover::detection::PingReply::NotReady
         } else {
             cfgserver_failover::detection::PingReply::Pong
         };

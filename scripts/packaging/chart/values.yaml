@@ -61,7 +61,10 @@ redis:
   # image. Skipped if the command does not end in "-server", or if config or extraFlags have loadmodule.
   useEntrypoint: true
   replicas: 3 # instances, including the primary
-  downAfterMilliseconds: 5000
+  # How long a primary may go without a reply. null: 5000. A value of your own also holds for a busy primary, unless you set the next one.
+  downAfterMilliseconds: null
+  # The same for a primary whose host still responds, or that replies BUSY. null: 30000, or none if downAfterMilliseconds is set.
+  busyDownAfterMilliseconds: null
   # Writes that WAIT has confirmed on this many replicas survive every automatic failover. 0 turns it off; null leaves it as it is.
   confirmingReplicas: null
   # Lines of redis.conf. The chart sets ports, directory, passwords and TLS.

@@ -16,6 +16,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "status",
             "group",
             "replica",
+            "switchover",
             "failover",
             "drain",
             "undrain",

@@ -161,8 +161,9 @@ impl InitArgs {
         );
         let defaults = InitialDefaults::recommended().config();
         text += &format!(
-            "Its groups default to down-after-milliseconds={} and refused-after-milliseconds={}.\n",
-            defaults.down_after_ms, defaults.refused_after_ms
+            "Its groups default to down-after-milliseconds={} and refused-after-milliseconds={}.\n\
+             A primary that is only busy is replaced after busy-down-after-milliseconds={}.\n",
+            defaults.down_after_ms, defaults.refused_after_ms, defaults.busy_down_after_ms
         );
         if addresses.len() < 3 {
             text += "With fewer than three nodes, nothing fails over while one of them is down.\n";

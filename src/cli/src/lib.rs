@@ -130,9 +130,12 @@ enum CliSubcommand {
     /// Show, pause, resume or cancel maintenance operations
     #[command(after_help = changes::HELP, alias = "changes")]
     Maintenance(Box<changes::ChangesArgs>),
-    /// Promote a replica to be a group's new primary (alias: switchover)
-    #[command(after_help = ctl::changes::FAILOVER_HELP, visible_alias = "switchover")]
+    /// Promote a replica to be a group's new primary
+    #[command(after_help = ctl::changes::FAILOVER_HELP)]
     Failover(Box<MutationArgs<FailoverOptions>>),
+    /// Hand a group's primary role over to a replica, without losing writes
+    #[command(after_help = ctl::changes::SWITCHOVER_HELP)]
+    Switchover(Box<MutationArgs<FailoverOptions>>),
     /// Move primaries off hosts before a reboot
     #[command(after_help = ctl::changes::DRAIN_HELP)]
     Drain(Box<changes::DrainArgs>),
@@ -267,6 +270,7 @@ pub fn read(
         CliSubcommand::Status(line) => line.read(environment, ctl::status::run),
         CliSubcommand::Maintenance(line) => changes::read(*line, environment),
         CliSubcommand::Failover(line) => line.read(environment, ctl::changes::failover),
+        CliSubcommand::Switchover(line) => line.read(environment, ctl::changes::switchover),
         CliSubcommand::Drain(line) => changes::read_drain(*line, environment),
         CliSubcommand::Balance(line) => line.read(environment, ctl::changes::balance),
         CliSubcommand::Region(line) => changes::read_region(*line, environment),

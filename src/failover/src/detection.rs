@@ -19,6 +19,7 @@ mod write_refusals;
 
 pub(crate) use failure_detector::REMOTE_MS;
 pub use failure_detector::{DetectorRules, DownCause, FailureDetector, InfoChanges, PingReply, ProbeLevel};
+pub(crate) use own_votes::{SEEN_AGAIN_MS, may_stem_from};
 pub use own_votes::{Voter, cast_vote};
 pub use probe_level::{ProbeLevels, Probing};
 pub use stall::{Stall, StallDetector};

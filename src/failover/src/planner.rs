@@ -55,7 +55,7 @@ pub use fleet_lookup::{AddressHolder, FleetLookup};
 pub use input::PlannerInput;
 pub use order::{Action, ConfigFile, FailoverPlan, Order, ResumedRole};
 pub use rules::blockers::{FailoverBlocker, failover_blocker};
-pub use rules::brake::braked_until;
+pub use rules::brake::{BRAKE_HOLD_MS, braked_until};
 pub use rules::confirmed_writes::{Unconfirmed, awaited_confirmers};
 pub use rules::eligibility::Ineligible;
 pub use rules::joining::{DataSafety, IncomingData, InstanceCapacity, capacity_blockers, weaker_settings};
@@ -89,6 +89,7 @@ pub fn plan(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Fa
             FailoverStage::Reconfigure { steps } => steps::reconfigure::plan(&mut builder, failover, steps),
         },
     }
+    steps::block_writes::plan(&mut builder);
     steps::stranded_clients::plan(&mut builder);
     builder.finish()
 }

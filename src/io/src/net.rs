@@ -15,6 +15,8 @@ mod ready;
 mod real;
 mod session;
 mod stream;
+#[cfg(not(feature = "sim"))]
+mod tcp_info;
 
 pub use listener::{BoundSocket, Listener, bind, listen};
 pub use ready::is_resource_exhaustion;

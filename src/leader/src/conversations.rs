@@ -16,6 +16,7 @@
 mod access;
 mod balance;
 mod checked_change;
+mod config_files;
 mod context;
 mod drain;
 mod fence;
@@ -48,6 +49,7 @@ use std::time::Duration;
 
 use cfgserver_model::{Author, RequestedBy};
 use cfgserver_protocol::{PlannedRequest, WriteError, WriteReply};
+pub use config_files::record_supervised;
 pub use context::{FormerClients, InFlightGuard, LeaderContext, LeaderObservations};
 pub use drain::resolve_nodes;
 pub use fence::Fence;

@@ -34,8 +34,8 @@ listed_enum! {
         EmptyNodeFounds,
         /// Offsets are compared before writes on the old primary are paused.
         UnpausedOffsets,
-        /// The brake on flapping waits from the start of the leadership, not from the last switch.
-        BrakeOfLeader,
+        /// A busy primary is down as soon as a lost host.
+        BusyIsDown,
         /// The last address that a connection was sent counts as proof that it got all earlier ones.
         NewestVouchesForAll,
         /// The run id of a quarantined process is recorded.

@@ -92,6 +92,12 @@ pub struct Group {
     /// Which instances may have confirmed writes, with `confirming-replicas`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<Arc<Durability>>,
+    /// The processes that could not save their role with `CONFIG REWRITE`, each with its error. See [`Group::unsaved_members`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed_rewrites: BTreeMap<RunId, Arc<str>>,
+    /// `cfgserver run` starts the instances, in the role that the leader gives them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_supervised: bool,
     /// The revision of the group's last change.
     pub version: Revision,
     /// The revision at which the group was created.
@@ -411,6 +417,16 @@ impl Group {
     /// The members that are not the primary.
     pub fn replicas(&self) -> impl Iterator<Item = (&Address, &Member)> {
         self.members.iter().filter(|(address, _)| **address != self.primary)
+    }
+
+    /// Returns the members whose restart would undo a change of their role, each with the error of its `CONFIG REWRITE`.
+    pub fn unsaved_members(&self) -> impl Iterator<Item = (Address, &str)> {
+        self.members.iter().filter_map(|(address, member)| {
+            let error = self.failed_rewrites.get(member.run_id.as_ref()?)?;
+            // `cfgserver run` ignores the role in the file. With `confirming-replicas`, the start fences say what is saved.
+            let is_harmless = self.is_supervised || self.manages_minimum();
+            (!is_harmless).then_some((*address, &**error))
+        })
     }
 
     /// The member with this host name and port.

@@ -347,6 +347,21 @@ pub static CONFIRMING_REPLICAS: SettingSpec = SettingSpec {
     ..ROW
 };
 
+pub static BUSY_DOWN_AFTER: SettingSpec = SettingSpec {
+    name: "busy-down-after-milliseconds",
+    level: 11,
+    kind: SettingValueKind::Ms {
+        least: 0,
+        set: Setting::BusyDownAfterMs,
+    },
+    value: |config, _| SettingDisplayValue::Number(config.busy_down_after_ms),
+    in_master: MasterReplyPlacement::Hidden,
+    ..ROW
+};
+
+/// The settings that decide how soon a primary is replaced. A cluster can be bootstrapped with defaults for these.
+pub static TIMINGS: [&SettingSpec; 3] = [&DOWN_AFTER, &REFUSED_AFTER, &BUSY_DOWN_AFTER];
+
 const YES_OR_NO: &[(&str, Setting)] = &[("no", Setting::Tls(false)), ("yes", Setting::Tls(true))];
 
 const MODES: &[(&str, Setting)] = &[

@@ -76,6 +76,8 @@ pub fn group() -> Group {
         keeper: None,
         given_up: BTreeMap::new(),
         durability: None,
+        failed_rewrites: BTreeMap::new(),
+        is_supervised: false,
         version: 1,
         created: 1,
     }

@@ -27,7 +27,7 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::watchdog::Pulse;
 use cfgserver_io::{lock, watch};
-use cfgserver_model::{Address, Event, Histogram, InfoLayouts, Instant, MyId, NodeId, Term};
+use cfgserver_model::{Address, Event, Histogram, InfoLayouts, Instant, Isolation, MyId, NodeId, Term};
 use cfgserver_protocol::{RaftRole, VoteAck, VoteReport, WriteError};
 use cfgserver_state::State;
 use connection::HANDSHAKES_MAX;
@@ -44,6 +44,8 @@ pub trait VoteTransport: Send + Sync + 'static {
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>>;
     /// Subscribes to the current leader and term, if known.
     fn leadership(&self) -> watch::Receiver<Option<(NodeId, Term)>>;
+    /// Returns the present or last period in which this node reached no majority.
+    fn last_isolation(&self) -> Option<Isolation>;
 }
 
 /// Publishes the probe's events to this node's subscribers.

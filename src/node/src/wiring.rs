@@ -7,7 +7,7 @@ use cfgserver_io::net::Stream;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::watch;
 use cfgserver_model::resp::Request;
-use cfgserver_model::{Event, NodeId, Term};
+use cfgserver_model::{Event, Isolation, NodeId, Term};
 use cfgserver_protocol::{Requester, VoteAck, VoteReport, Write, WriteError, WriteReply};
 use cfgserver_raft::consensus::{AppliedEntry, ApplySink, RaftHandle};
 use cfgserver_raft::peers::Acceptor;
@@ -100,6 +100,10 @@ impl VoteTransport for RaftVoteTransport {
 
     fn leadership(&self) -> watch::Receiver<Option<(NodeId, Term)>> {
         self.leader.clone()
+    }
+
+    fn last_isolation(&self) -> Option<Isolation> {
+        self.handle.last_isolation()
     }
 }
 

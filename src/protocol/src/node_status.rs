@@ -132,6 +132,11 @@ impl NodeStatus {
         })
     }
 
+    /// Whether the nodes are on several hosts.
+    pub fn has_remote_peer(&self) -> bool {
+        self.peers.iter().any(|peer| peer.is_remote)
+    }
+
     /// Whether every peer has either answered or been marked down.
     pub fn knows_peers(&self) -> bool {
         self.peers.iter().all(|peer| peer.contact_ms.is_some() || peer.down)
@@ -147,6 +152,8 @@ pub struct PeerStatus {
     pub matched: Option<u64>,
     /// Milliseconds since the peer's last message; `None` if it never sent one.
     pub contact_ms: Option<DurationMs>,
+    /// Whether the peer's requests come from another host. Its address does not tell, because a host can have several.
+    pub is_remote: bool,
     /// Whether the peer has been unreachable for too long. For one that never answered, the time
     /// counts from when this node learned of it.
     pub down: bool,

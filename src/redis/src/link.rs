@@ -149,6 +149,11 @@ impl Link {
         self.stream.certificate_end()
     }
 
+    /// See [`Stream::since_acknowledged`].
+    pub fn since_acknowledged(&self) -> Option<Duration> {
+        self.stream.since_acknowledged()
+    }
+
     /// Uses the renamed commands of `target` from the next request on.
     pub fn update_renamed_commands(&mut self, target: &InstanceTarget) {
         self.renamed.clone_from(&target.renamed);

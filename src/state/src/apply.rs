@@ -12,6 +12,7 @@ use cfgserver_model::{
 };
 
 use super::{joined, redis_clusters};
+use crate::config_files;
 use crate::diff::pool_events;
 use crate::halves::{self, HALVES_LEVEL};
 use crate::inherit::{self, AffectedGroups};
@@ -252,6 +253,10 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         Command::Durability { group, on, record } => {
             durability::put(change.group_at_version(*group, *on)?, change, record)
         }
+        Command::Rewritten { group, process, error } => {
+            config_files::record_rewrite(change, *group, process, error.as_ref())?
+        }
+        Command::Supervised { group } => config_files::record_supervised(change, *group)?,
     }
     Ok(CommandOutcome::Done {
         revision: change.revision,

@@ -98,7 +98,10 @@ impl Entry {
 /// | 8 | [`Member::files`], [`FailoverKind::Exited`], [`Failover::gap_ms`](cfgserver_model::Failover::gap_ms) |
 /// | 9 | `confirming-replicas`, [`Command::Durability`] |
 /// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults), [`SharedSetting::ProtectLocal`], [`Switch::to_replid`](cfgserver_model::Switch::to_replid) |
-pub const LEVEL: u32 = 10;
+/// | 11 | `busy-down-after-milliseconds`, [`Command::Rewritten`], [`Command::Supervised`] |
+pub const LEVEL: u32 = 11;
+/// Feature level from which nodes record which instances could not save their role, and whether that matters.
+pub const REWRITES_LEVEL: u32 = 11;
 /// Feature level from which groups inherit the defaults that their cluster was bootstrapped with.
 pub const INITIAL_DEFAULTS_LEVEL: u32 = 10;
 /// Feature level from which nodes record the replication id that each promotion begins.
@@ -430,6 +433,15 @@ pub enum Command {
         on: Revision,
         record: Box<Durability>,
     },
+    /// Records how the last `CONFIG REWRITE` of a member's process has ended.
+    Rewritten {
+        group: GroupId,
+        process: RunId,
+        /// `None` if the file was saved.
+        error: Option<Arc<str>>,
+    },
+    /// Records that `cfgserver run` starts the instances of a group.
+    Supervised { group: GroupId },
 }
 
 impl Command {
@@ -451,6 +463,7 @@ impl Command {
             Self::Joined(change) => change.level(),
             Self::Relocate { .. } => NAMES_LEVEL,
             Self::Durability { .. } => DURABILITY_LEVEL,
+            Self::Rewritten { .. } | Self::Supervised { .. } => REWRITES_LEVEL,
             Self::ApplyFleet { change } => change.level(),
             Self::Planned { change } => change.level(),
             Self::Monitor { settings, .. } | Self::Set { settings, .. } | Self::Configure { settings, .. } => {

@@ -208,6 +208,8 @@ pub(super) fn create(
         keeper: None,
         given_up: BTreeMap::new(),
         durability: None,
+        failed_rewrites: BTreeMap::new(),
+        is_supervised: false,
         version: change.revision,
         created: change.revision,
     };

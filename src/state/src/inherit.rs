@@ -7,7 +7,7 @@ use std::fmt;
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, SettingSpec};
-use cfgserver_model::{Group, GroupConfig, GroupName, SettingOverrides};
+use cfgserver_model::{Group, GroupConfig, GroupName, Setting, SettingOverrides};
 
 use crate::State;
 use crate::apply::ApplyContext;
@@ -48,22 +48,28 @@ impl State {
         self.header().fleet.as_ref().map(|file| &file.defaults)
     }
 
-    /// Returns the settings that a group inherits, lowest precedence first. Pools are ordered by
-    /// name.
+    /// Returns the settings that a group inherits from the fleet file, lowest precedence first. Pools are ordered by name.
     fn levels<'a>(&'a self, group: &'a GroupName) -> impl Iterator<Item = (SettingSource, &'a SettingOverrides)> {
-        let initial = (SettingSource::InitialDefaults, self.header().initial_defaults.level());
         let defaults = self.defaults().map(|defaults| (SettingSource::Defaults, defaults));
         let pools = self.pools_of(group).iter().filter_map(|name| {
             let pool = self.pool(name.as_str())?;
             Some((SettingSource::Pool(name.clone()), pool.own.as_ref()))
         });
-        std::iter::once(initial).chain(defaults).chain(pools)
+        defaults.into_iter().chain(pools)
     }
 
-    /// Returns the configuration that a group would have without its own settings.
+    fn level_settings<'a>(&'a self, group: &'a GroupName) -> Vec<&'a [Setting]> {
+        self.levels(group).map(|(_, own)| own.settings.as_slice()).collect()
+    }
+
+    /// Returns the value that each setting of a group would have if the group did not override that one.
     pub fn inherited(&self, group: &Group) -> GroupConfig {
-        let levels = self.levels(&group.name).map(|(_, own)| own.settings.as_slice());
-        settings::inherited(&group.config, levels)
+        let levels = self.level_settings(&group.name);
+        let initial = self.header().initial_defaults.below(&group.own, &levels);
+        settings::inherited(
+            &group.config,
+            std::iter::once(initial.settings.as_slice()).chain(levels),
+        )
     }
 
     /// Returns the origin of a group's effective value for a setting.
@@ -81,8 +87,15 @@ impl State {
                 .iter()
                 .any(|setting| settings::belongs_to_row(row, setting))
         };
-        let found = self.levels(&group.name).filter(|(_, own)| has(own)).last();
-        found.map_or(SettingSource::BuiltIn, |(source, _)| source)
+        if let Some((source, _)) = self.levels(&group.name).filter(|(_, own)| has(own)).last() {
+            return source;
+        }
+        let initial = &self.header().initial_defaults;
+        if has(&initial.below(&group.own, &self.level_settings(&group.name))) {
+            SettingSource::InitialDefaults
+        } else {
+            SettingSource::BuiltIn
+        }
     }
 
     /// Returns the desired Redis settings of a group's instances by name, each with its value and
@@ -131,8 +144,9 @@ pub(super) fn refresh(change: &mut ApplyContext<'_>) {
         AffectedGroups::All => change.state.groups().cloned().collect(),
     };
     for group in groups.iter().filter(|group| group.own.names.is_some()) {
-        let levels = change.state.levels(&group.name).map(|(_, own)| own.settings.as_slice());
-        let config = settings::inherit(&group.config, &group.own, levels);
+        let levels = change.state.level_settings(&group.name);
+        let initial = &change.state.header().initial_defaults;
+        let config = initial.inherit(&group.config, &group.own, &levels);
         if config != group.config {
             let mut group = Group::clone(group);
             group.config = config;

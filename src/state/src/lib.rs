@@ -25,6 +25,7 @@ mod apply;
 mod bridges;
 mod cluster_orders;
 mod command;
+mod config_files;
 mod diff;
 mod durability;
 mod failover;
@@ -65,7 +66,7 @@ pub use apply::apply;
 use command::{CLOCK_SKEW_MS_MAX, HISTORIES_LEVEL};
 pub use command::{
     Command, EVIDENCE_LEVEL, Entry, FILES_LEVEL, FORKS_LEVEL, INITIAL_DEFAULTS_LEVEL, IneligibleReason, LEVEL,
-    OTHER_ADDRESSES_LEVEL, PROTECTION_LEVEL, ReconfProgress, ReplicatedMember, ResetGroup, SwitchProof,
+    OTHER_ADDRESSES_LEVEL, PROTECTION_LEVEL, REWRITES_LEVEL, ReconfProgress, ReplicatedMember, ResetGroup, SwitchProof,
 };
 pub use diff::catch_up_events;
 pub use fleet::{AppliedFile, AppliedGroup, BEGUN_SPLITS_LEVEL, FleetChange, NewGroup, OwnSettingsChange, PoolChange};

@@ -110,7 +110,7 @@ pub(super) fn bootstrap(change: &mut ApplyContext<'_>, cluster: &ClusterId, leve
         if !defaults.is_empty() {
             header.initial_defaults = defaults.clone();
             // Raise the level in this entry: the very next group must inherit, and no node that ignores the defaults may join.
-            header.level = header.level.max(INITIAL_DEFAULTS_LEVEL);
+            header.level = header.level.max(INITIAL_DEFAULTS_LEVEL).max(defaults.required_level());
             change.heirs = AffectedGroups::All;
         }
         change.mark_changed();

@@ -10,6 +10,7 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::{Fields, Info, list};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
+use cfgserver_model::settings::BUSY_DOWN_AFTER;
 use cfgserver_model::{HostPort, StartReport, StartRole};
 use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
@@ -30,6 +31,24 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(7);
 const CONTACT_MS_MAX: u64 = 1_000;
 const RESUBSCRIBE_MS: u64 = 250;
 
+/// Whether the nodes have accepted the `--set` of the time for a busy primary.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BusyTime {
+    Untried,
+    Refused,
+    Applied,
+}
+
+fn is_busy_time((name, value): &(String, String)) -> bool {
+    name.eq_ignore_ascii_case(BUSY_DOWN_AFTER.name) && value.parse::<u32>().is_ok()
+}
+
+/// Returns the names and values of `--set` without which Redis is not started.
+fn required_settings(config: &RunConfig) -> impl Iterator<Item = &str> {
+    let required = config.settings.iter().filter(|setting| !is_busy_time(setting));
+    required.flat_map(|(name, value)| [name.as_str(), value])
+}
+
 pub(crate) struct Nodes<'a> {
     config: &'a RunConfig,
     connection: Option<NodeClient>,
@@ -43,6 +62,7 @@ pub(crate) struct Nodes<'a> {
     count: u64,
     /// Whether the nodes have denied `CFG START`.
     was_denied: bool,
+    busy_time: BusyTime,
     /// Whether every address refused the connection at the last query, so that no node is running.
     pub(crate) are_down: bool,
 }
@@ -57,6 +77,7 @@ impl<'a> Nodes<'a> {
             unreachable: None,
             count: 1,
             was_denied: false,
+            busy_time: BusyTime::Untried,
             are_down: false,
         }
     }
@@ -216,12 +237,39 @@ impl<'a> Nodes<'a> {
 
     /// Applies the settings of `--set` to the existing group.
     pub(crate) async fn apply_settings(&mut self) -> anyhow::Result<()> {
-        let settings = self.config.settings.iter();
-        let words = Vec::from_iter(settings.flat_map(|(name, value)| [name.as_str(), value]));
-        if words.is_empty() {
+        let words: Vec<&str> = required_settings(self.config).collect();
+        if !words.is_empty() {
+            self.set(&words).await.context("cannot apply --set")?;
+        }
+        self.apply_busy_time().await
+    }
+
+    /// Applies a `--set` of the time for a busy primary, unless that is done. The chart always gives that setting, so Redis must also
+    /// start beside nodes that refuse it until they are upgraded.
+    pub(crate) async fn apply_busy_time(&mut self) -> anyhow::Result<()> {
+        let config = self.config;
+        let given = config.settings.iter().rfind(|setting| is_busy_time(setting));
+        let Some((name, value)) = given.filter(|_| self.busy_time != BusyTime::Applied) else {
+            return Ok(());
+        };
+        // Setting the value that is in force would only end the time in which the nodes can be rolled back.
+        let present = self.setting(BUSY_DOWN_AFTER.name).await;
+        if present.is_ok_and(|present| present.as_deref().unwrap_or("0") == value) {
+            self.busy_time = BusyTime::Applied;
             return Ok(());
         }
-        self.set(&words).await.context("cannot apply --set")
+        match self
+            .change(&["SENTINEL", "SET", config.group.as_str(), name, value])
+            .await?
+        {
+            Ok(_) => self.busy_time = BusyTime::Applied,
+            Err(refusal) if self.busy_time == BusyTime::Untried => {
+                warn!(target: LOG, "the nodes refuse {name}, trying again until they accept it: {refusal}");
+                self.busy_time = BusyTime::Refused;
+            }
+            Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Changes settings of the group, given as names and values.
@@ -232,11 +280,19 @@ impl<'a> Nodes<'a> {
 
     /// Returns the user that the nodes log in as on the instances; empty for the default one.
     pub(crate) async fn auth_user(&mut self) -> anyhow::Result<String> {
-        let words = ["CFG", "GET", self.config.group.as_str(), "auth-user"];
+        self.setting("auth-user")
+            .await?
+            .context("the nodes do not report auth-user")
+    }
+
+    /// Returns the value of a group setting; `None` if the node does not know that setting.
+    async fn setting(&mut self, name: &str) -> anyhow::Result<Option<String>> {
+        let words = ["CFG", "GET", self.config.group.as_str(), name];
         let settings = self.change(&words).await?.map_err(|refusal| anyhow!(refusal))?;
-        let entry = list(&settings, "the settings are not a list")?.first();
-        let fields = Fields::parse(entry.context("the nodes do not report auth-user")?)?;
-        Ok(fields.get("value").unwrap_or_default().to_owned())
+        let Some(entry) = list(&settings, "the settings are not a list")?.first() else {
+            return Ok(None);
+        };
+        Ok(Some(Fields::parse(entry)?.get("value").unwrap_or_default().to_owned()))
     }
 
     /// Removes the group's own value of a setting.
@@ -287,7 +343,8 @@ impl<'a> Nodes<'a> {
         if config.tls.is_some() {
             words.extend(["tls", "yes"]);
         }
-        words.extend(config.settings.iter().flat_map(|(name, value)| [name.as_str(), value]));
+        words.extend(required_settings(config));
+        self.busy_time = BusyTime::Untried;
         self.require(&words).await.context("cannot create the group")
     }
 

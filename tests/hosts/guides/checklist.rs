@@ -42,11 +42,16 @@ pub(crate) fn follow() {
     .map(|line| page.take(line));
     assert!(typed.len() < COMMANDS_MAX, "init is one more");
     let [add, switchover, status] = typed;
+    is_refused(&nodes[0], "cfgserver group add local 127.0.0.1:6379", "several hosts");
+    nodes[0].types("redis-cli -p 26379 SENTINEL MONITOR local 127.0.0.1 6379 2");
+    nodes[1].until("cfgserver status --json || true", "loopback-address");
+    nodes[0].types("cfgserver group remove local --yes");
     let said = nodes[0].types(&add);
     for part in [
         "quorum 2",
         "down-after-milliseconds=5000",
         "refused-after-milliseconds=1000",
+        "busy-down-after-milliseconds=30000",
     ] {
         assert!(said.contains(part), "{said}");
     }

@@ -41,6 +41,7 @@ const KEEPER: u8 = 9;
 /// The defaults of a cluster from `cfgserver init`. No group has a longer down-after.
 pub(crate) const DOWN_AFTER_MS: u64 = 5_000;
 const REFUSED_AFTER_MS: u64 = 1_000;
+const BUSY_DOWN_AFTER_MS: u64 = 30_000;
 /// Nodes know a group that was just made as well as an old one when they have seen each instance again.
 const INFO_EVERY_MS: &str = "2000";
 /// Keys that all groups have: before Redis 7.0, only their number shows that a primary came back with less.
@@ -512,7 +513,10 @@ fn nodes(authority: &Authority) -> Vec<Node> {
     let peers: Vec<String> = (1..=NODES).map(|id| format!("{id}={}:{NODE_PORT}", ip(id))).collect();
     let peers = peers.join(",");
     let ca = authority.ca().display().to_string();
-    let defaults = format!("down-after-milliseconds={DOWN_AFTER_MS},refused-after-milliseconds={REFUSED_AFTER_MS}");
+    let defaults = format!(
+        "down-after-milliseconds={DOWN_AFTER_MS},refused-after-milliseconds={REFUSED_AFTER_MS},\
+         busy-down-after-milliseconds={BUSY_DOWN_AFTER_MS}"
+    );
     let node = |id| {
         Node::new(u64::from(id), ip(id), &peers, &secret).with(&[
             "--tls-ca-cert-file",

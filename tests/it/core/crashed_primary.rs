@@ -1,5 +1,6 @@
 //! A primary that is restarted at once and loads for long, and the clients of a former primary.
 
+use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
@@ -28,8 +29,7 @@ fn start(world: &Lab, down_after_ms: u64) -> (Cluster, Group) {
     (cluster, group)
 }
 
-/// Kills the instance, and starts it again at once. Returns while it loads.
-fn crash_and_load(instance: &mut Redis, load: Duration) {
+fn slow_down_loading(instance: &Redis, load: Duration) {
     let delay_us = load.as_micros() / u128::from(KEYS);
     assert!(
         instance
@@ -37,6 +37,11 @@ fn crash_and_load(instance: &mut Redis, load: Duration) {
             .is_ok()
     );
     assert!(instance.call(&["CONFIG", "REWRITE"]).is_ok());
+}
+
+/// Kills the instance, and starts it again at once. Returns while it loads.
+fn crash_and_load(instance: &mut Redis, load: Duration) {
+    slow_down_loading(instance, load);
     instance.kill();
     instance.start_with(Command::new("redis-server"), Value::is_error);
 }
@@ -59,6 +64,60 @@ fn a_primary_that_loads_is_replaced_and_its_clients_are_sent_away() {
     client.read_to_close(SOON).unwrap();
     assert_eq!(group.members[0].info("loading"), "1");
     assert!(group.members[1].call(&["SET", "key", "value"]).is_ok());
+}
+
+#[test]
+fn a_primary_that_was_replaced_while_it_loaded_acknowledges_no_write() {
+    let Some(world) = Lab::open() else { return };
+    let (mut cluster, mut group) = start(&world, NEVER_MS);
+    let replica = group.members[1].port;
+    crash_and_load(&mut group.members[0], Duration::from_secs(120));
+    cluster.wait_primary("alpha", replica);
+    let leader = cluster.leader();
+    wait_until("the leader has blocked its writes", SOON, || {
+        cluster.nodes[leader].log_text().contains("block writes")
+    });
+    cluster.nodes[leader].kill();
+    cluster.leader();
+
+    let old = &group.members[0];
+    wait_until("the load is hastened", SOON, || {
+        old.try_call(&["CONFIG", "SET", "key-load-delay", "0"])
+            .is_some_and(|reply| reply.is_ok())
+    });
+    wait_until("it is demoted", FAILOVER, || {
+        let reply = old.try_call(&["SET", "stray", "write"]);
+        assert!(!reply.as_ref().is_some_and(Value::is_ok));
+        reply.is_some_and(|reply| reply.to_string().contains("READONLY"))
+    });
+
+    // A replica whose writes were still paused would not apply this.
+    assert!(group.members[1].call(&["SET", "after", "switch"]).is_ok());
+    wait_until("it replicates", SOON, || {
+        old.try_call(&["GET", "after"])
+            .is_some_and(|reply| reply.text() == "switch")
+    });
+}
+
+#[test]
+fn the_clients_of_a_primary_that_loads_as_a_replica_are_sent_away() {
+    let Some(world) = Lab::open() else { return };
+    let (mut cluster, mut group) = start(&world, NEVER_MS);
+    let followers = cluster.followers();
+    cluster.nodes[followers[0]].kill();
+    cluster.nodes[followers[1]].kill();
+    slow_down_loading(&group.members[0], Duration::from_secs(120));
+    group.members[0].kill();
+    let file = group.members[0].folder().join("redis.conf");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "replicaof 0.0.0.0 0\n").unwrap();
+    group.members[0].start_with(Command::new("redis-server"), Value::is_error);
+    let mut client = group.members[0].client().unwrap();
+    assert!(client.call(&["SET", "key", "value"]).is_error());
+    cluster.nodes[followers[0]].start();
+
+    cluster.wait_primary("alpha", group.members[1].port);
+    client.read_to_close(SOON).unwrap();
+    assert_eq!(group.members[0].info("loading"), "1");
 }
 
 #[test]

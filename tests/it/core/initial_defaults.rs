@@ -32,6 +32,11 @@ fn expect_timings(node: &Node, group: &str, expected: [&str; 2]) {
     });
 }
 
+fn busy_down_after(node: &Node, group: &str) -> String {
+    let settings = node.call(&["CFG", "GET", group, "busy-down-after-milliseconds"]);
+    settings.items()[0].field("value").unwrap().to_owned()
+}
+
 fn monitor(node: &Node, group: &str, port: &str) {
     let reply = node.call(&["SENTINEL", "MONITOR", group, "127.0.0.1", port, "1"]);
     assert!(reply.is_ok(), "{reply}");
@@ -57,7 +62,8 @@ fn the_defaults_of_init_survive_apply_and_restore_and_spare_imported_groups() {
     node.wait_ready();
 
     let said = run(&node, &["group", "add", "added", "127.0.0.1:11"]);
-    let in_force = "In force: down-after-milliseconds=5000, refused-after-milliseconds=1000.";
+    let in_force =
+        "In force: down-after-milliseconds=5000, refused-after-milliseconds=1000, busy-down-after-milliseconds=30000.";
     assert!(said.starts_with("Added group") && said.contains(in_force), "{said}");
     let said = run(&node, &["group", "show", "added"]);
     assert!(
@@ -65,8 +71,17 @@ fn the_defaults_of_init_survive_apply_and_restore_and_spare_imported_groups() {
         "{said}"
     );
 
+    // A user's down-after holds for a busy primary too, unless they set its time as well.
+    let said = run(&node, &["group", "set", "added", "down-after-milliseconds=5000"]);
+    assert!(said.contains("busy-down-after-milliseconds=30000"), "{said}");
+    assert_eq!(busy_down_after(&node, "added"), "0");
+    node.apply_fleet("[defaults]\nbusy-down-after-milliseconds = 20000\n");
+    assert_eq!(busy_down_after(&node, "added"), "20000");
+    run(&node, &["group", "set", "added", "down-after-milliseconds=inherit"]);
+
     node.apply_fleet("[defaults]\ndown-after-milliseconds = 3000\n");
     expect_timings(&node, "added", ["3000", "1000"]);
+    assert_eq!(busy_down_after(&node, "added"), "0");
     let defaults = node.call(&["CFG", "GET", "DEFAULTS", "[dr][oe][wf][nu]*"]);
     let sources = defaults
         .items()
@@ -103,10 +118,13 @@ fn the_defaults_of_init_survive_apply_and_restore_and_spare_imported_groups() {
     monitor(&restored, "later", "12");
     for (group, timings) in [("added", INITIAL), ("later", INITIAL), ("imported", SENTINEL)] {
         expect_timings(&restored, group, timings);
+        let busy_ms = if timings == INITIAL { "30000" } else { "0" };
+        assert_eq!(busy_down_after(&restored, group), busy_ms);
     }
     let inherit = ["down-after-milliseconds=inherit", "refused-after-milliseconds=inherit"];
     run(&restored, &[&["group", "set", "imported"][..], &inherit].concat());
     expect_timings(&restored, "imported", INITIAL);
+    assert_eq!(busy_down_after(&restored, "imported"), "30000");
 }
 
 #[test]

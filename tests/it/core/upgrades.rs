@@ -186,7 +186,10 @@ fn nodes_are_upgraded_from_0_6_0_one_at_a_time_and_back_while_primaries_die() {
 #[test]
 #[ignore = "scripts/test --all"]
 fn nodes_are_upgraded_from_0_7_0_one_at_a_time_and_back_while_primaries_die() {
-    upgrade_and_back("0.7.0", &[]);
+    upgrade_and_back(
+        "0.7.0",
+        &["SENTINEL", "SET", "group-0", "busy-down-after-milliseconds", "30000"],
+    );
 }
 
 /// `unknown`: a command after which no node of the earlier version can come back; none if there is no such command.

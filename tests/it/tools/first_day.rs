@@ -48,7 +48,15 @@ fn group_add_warns_of_each_mistake_with_its_line_and_still_adds_the_group() {
     primary.call(&["CONFIG", "SET", "masterauth", ""]);
     fs::remove_dir_all(replica.folder()).unwrap();
     let (first, second) = (primary.address().to_string(), replica.address().to_string());
-    let arguments = ["group", "add", "orders", &first, "--set", "auth-pass=secret"];
+    let arguments = [
+        "group",
+        "add",
+        "orders",
+        &first,
+        "--set",
+        "auth-pass=secret",
+        "--check-rewrite",
+    ];
     let login = format!("{first} cannot log in to {second} as its replica: it has no masterauth");
     let file = format!("{second} cannot rewrite its configuration file");
     let text = expect(&node, &arguments, 0, &["Added", &login, &file, "\"appendonly yes\""]);
@@ -71,6 +79,23 @@ fn group_add_warns_of_each_mistake_with_its_line_and_still_adds_the_group() {
         &[],
     );
     assert!(!text.contains("Warning"), "{text}");
+}
+
+#[test]
+fn group_add_changes_no_file_of_redis() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let group = Group::start(&lab, "orders", 1);
+    let files = || -> Vec<String> {
+        let read = |redis: &Redis| fs::read_to_string(redis.folder().join("redis.conf")).unwrap();
+        group.members.iter().map(read).collect()
+    };
+    let before = files();
+    let primary = group.members[0].address().to_string();
+    add(&node, &primary);
+    wait_healthy(&node);
+    expect(&node, &["group", "add", "orders", &primary], 0, &["Kept"]);
+    assert_eq!(files(), before);
 }
 
 #[test]

@@ -77,4 +77,11 @@ const ACCEPTED: &[AcceptedChange] = &[
         old: "value=\"no\"",
         new: None,
     },
+    // The template still gives 5000. It has to tell that default from a user's 5000, which also holds for a busy primary.
+    AcceptedChange {
+        release: "0.8.0",
+        items: &["values.redis.downAfterMilliseconds"],
+        old: "default=5000",
+        new: None,
+    },
 ];

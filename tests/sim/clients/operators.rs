@@ -203,7 +203,9 @@ impl Simulation {
             4 => format!("SENTINEL RESET {name}"),
             5 => format!(
                 "SENTINEL SET {name} down-after-milliseconds {}",
-                self.core.chance.pick(&[500, 1_000, 3_000])
+                self.core
+                    .chance
+                    .pick(&["500", "1000", "3000", "1000 busy-down-after-milliseconds 4000"])
             ),
             6 => format!("SENTINEL SET {name} parallel-syncs {}", self.core.chance.pick(&[1, 2])),
             7 => format!("SENTINEL SET {name} quorum {number}"),

@@ -97,6 +97,7 @@ fn group(replicas: u64) -> Settings {
         replicas,
         quorum: 2,
         down_after_ms: 1_000,
+        busy_down_after_ms: 0,
         refused_after_ms: 0,
         reboot_down_after_ms: 0,
         failover_timeout_ms: 30_000,

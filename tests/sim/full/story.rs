@@ -185,6 +185,10 @@ impl Left {
             let ms = rest.strip_suffix(" ms")?.parse().ok()?;
             return Some(Order::Pause { ms });
         }
+        if let Some(rest) = text.strip_prefix("block writes ") {
+            let ms = rest.strip_suffix(" ms")?.parse().ok()?;
+            return Some(Order::BlockWrites { ms });
+        }
         match text {
             "promote" => Some(Order::Promote),
             "unpause" => Some(Order::Unpause),

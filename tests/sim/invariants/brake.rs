@@ -1,5 +1,5 @@
 //! The brake on flapping: after two false alarms within an hour, a primary that still runs is replaced only after a wait, longer every
-//! time. Told by the log's own time; where a wall clock jumped nothing can be said.
+//! time, or when it has been down for 30 s. Told by the log's own time; where a wall clock jumped nothing can be said.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,14 @@ use cfgserver_model::{Address, FailoverKind, Group, Switch};
 use cfgserver_state::{Command, CommandOutcome};
 
 use super::exemptions::KNOWN_MS;
-use super::{Invariant, Scene, nodes};
+use super::{Invariant, NodeScene, Scene, nodes};
 use crate::fact::Fact;
 use crate::redis::Replica;
 
 const WINDOW_MS: u64 = 3_600_000;
 const FIRST_WAIT_MS: u64 = 30_000;
+/// A primary that has been down for this long is not held back.
+const DOWN_MS_MAX: u64 = 30_000;
 
 #[derive(Default)]
 pub(super) struct Brake {
@@ -23,9 +25,7 @@ pub(super) struct Brake {
 /// The longest that the brake may hold a failover back: each automatic switch may have been a false alarm.
 pub(super) fn longest_wait_ms(group: &Group) -> u64 {
     let switches = group.switches.iter().filter(|switch| switch.automatic).count();
-    switches
-        .checked_sub(2)
-        .map_or(0, |doublings| FIRST_WAIT_MS << doublings)
+    if switches >= 2 { DOWN_MS_MAX } else { 0 }
 }
 
 impl Invariant for Brake {
@@ -93,7 +93,12 @@ impl Invariant for Brake {
         };
         scene.judges(self.name());
         let waited_ms = now.0 - last.at.0;
-        if waited_ms < (FIRST_WAIT_MS << (count - 2)) {
+        // Unless a node has had no reply for that long, the primary has not been down for that long.
+        let misses_it = |node: &NodeScene| {
+            let pong_at = scene.received(node.id, group.id, group.primary).pong_at;
+            pong_at.is_none_or(|at| scene.now() - at >= DOWN_MS_MAX)
+        };
+        if waited_ms < (FIRST_WAIT_MS << (count - 2)) && !nodes(scene).any(|node| misses_it(&node)) {
             return Err(format!("{}: switch {} after {waited_ms} ms", group.name, count + 1));
         }
         Ok(())

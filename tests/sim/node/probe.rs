@@ -6,7 +6,7 @@ use cfgserver_failover::probing::{
     ProbePhase, ProbeRequest, ProbeTurn, SightingChange,
 };
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, EventKind, GroupId, Instant, Verdict};
+use cfgserver_model::{Address, EventKind, GroupId, Instant, Role, Verdict};
 
 use super::Node;
 use crate::core::Core;
@@ -26,6 +26,8 @@ pub(super) struct Probe {
     connections: [Option<Connection>; 2],
     /// When the first PING or connection attempt since the last reply to a PING left the node.
     asked_at: Option<u64>,
+    /// Whether the instance's kernel has acknowledged every request since then.
+    is_acknowledged: bool,
     received: Received,
     /// When it wants its next turn, and when it is woken.
     wake_at: u64,
@@ -79,11 +81,35 @@ impl Probe {
             } => self.connect(core, slot, limit_ms),
             ProbeAction::Close(slot) => self.close(core, slot),
             ProbeAction::Send(slot, request) => self.send(core, slot, request),
+            ProbeAction::CheckAcknowledged(slot) => self.check_acknowledged(core, slot),
             // Every connection is let in here, and commands have their usual names.
             ProbeAction::Lend(_) | ProbeAction::RenameCommands(_) => {}
             _ => return false,
         }
         true
+    }
+
+    /// Returns the slot's connection, if the instance's kernel acknowledges what is sent on it. That of a process which hangs does.
+    fn acknowledging(&self, core: &Core, slot: ConnectionSlot) -> Option<ProbeLink> {
+        let (Owner { node, life }, (group, address)) = (self.owner, self.place);
+        let connection = self.connections[slot as usize]?;
+        let (server, conn) = connection.end?;
+        let is_reached = core.goes_to(node, server) && core.comes_from(node, server) && core.is_live(server, conn);
+        is_reached.then_some(ProbeLink {
+            node,
+            life,
+            group,
+            address,
+            attempt: connection.attempt,
+            server,
+            conn,
+        })
+    }
+
+    fn check_acknowledged(&self, core: &mut Core, slot: ConnectionSlot) {
+        if let Some(link) = self.acknowledging(core, slot) {
+            core.after(0, link.answered(ProbeAnswer::Acknowledged(core.now)));
+        }
     }
 
     fn connect(&mut self, core: &mut Core, slot: ConnectionSlot, limit_ms: u64) {
@@ -110,9 +136,11 @@ impl Probe {
 
     fn send(&mut self, core: &mut Core, slot: ConnectionSlot, request: ProbeRequest) {
         let (Owner { node, life }, (group, address)) = (self.owner, self.place);
-        if request == ProbeRequest::Ping {
-            self.asked_at.get_or_insert(core.now);
+        if request == ProbeRequest::Ping && self.asked_at.is_none() {
+            self.asked_at = Some(core.now);
+            self.is_acknowledged = true;
         }
+        self.is_acknowledged &= self.acknowledging(core, slot).is_some();
         let Some(connection) = &mut self.connections[slot as usize] else {
             return;
         };
@@ -173,6 +201,7 @@ impl Node {
             real: None,
             connections: [None; 2],
             asked_at: None,
+            is_acknowledged: false,
             received: Received::default(),
             wake_at: at,
             woken_at: None,
@@ -232,6 +261,7 @@ impl Node {
     fn probe_lost(&mut self, core: &mut Core, place: Place, slot: ConnectionSlot, kind: ConnectionFailureKind) {
         if let Some(probe) = self.probes.get(place) {
             probe.close(core, slot);
+            probe.is_acknowledged = false;
             let text = "connection lost".to_owned();
             self.probe_turn(core, place, ProbeEvent::Ended(slot, ConnectionFailure { kind, text }));
         }
@@ -259,10 +289,15 @@ impl Node {
             ProbeAnswer::Setting(request, reply) => {
                 return self.probe_turn(core, (id, address), ProbeEvent::Answered(slot, request, &reply));
             }
-            ProbeAnswer::Ping(PingReply::Busy) => Reply::error("LOADING Redis is loading the dataset in memory"),
+            ProbeAnswer::Acknowledged(at) => {
+                core.coverage.mark("probe: a busy primary acknowledges");
+                return self.probe_turn(core, (id, address), ProbeEvent::Acknowledged(slot, Instant(at)));
+            }
+            ProbeAnswer::Ping(PingReply::NotReady) => Reply::error("LOADING Redis is loading the dataset in memory"),
             ProbeAnswer::Ping(_) => Reply::Simple("PONG".into()),
         };
         (probe.asked_at, probe.received.pong_at) = (None, Some(core.now));
+        probe.is_acknowledged = false;
         self.probe_turn(
             core,
             (id, address),
@@ -407,12 +442,18 @@ impl Node {
             return;
         };
         let asked_at = probe.and_then(|probe| probe.asked_at).unwrap_or(core.now);
+        let rules = detector.rules();
+        let is_busy = rules.recorded_role == Role::Primary && probe.is_some_and(|probe| probe.is_acknowledged);
         let down_at = self.judged_down.get(&place).copied().unwrap_or_default();
         core.fact(Fact::Silent {
             node: self.id,
             address: place.1,
             asked_at,
-            down_after_ms: detector.rules().down_after_ms,
+            down_after_ms: if is_busy {
+                rules.busy_down_after_ms.max(rules.down_after_ms)
+            } else {
+                rules.down_after_ms
+            },
             // A verdict that stands is not excused, and under other settings its silence counts on.
             stalled_ms: self.stalls.since(asked_at.max(down_at)),
         });

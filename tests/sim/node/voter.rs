@@ -89,6 +89,9 @@ impl Node {
         let moment = (self.times(core), Instant(core.now));
         let changed = std::mem::take(&mut self.voter.changed);
         let seen = |group| self.seen.0.get(&group).unwrap_or(&none);
+        self.voter
+            .real
+            .set_isolation(core.net.last_isolation(self.id, core.now));
         let report = self.voter.real.report(changed, &self.state, seen, moment);
         if leader == self.id {
             let ack = self.receive(core, self.id, &report);

@@ -232,6 +232,9 @@ fn found_groups(core: &mut Core) {
                 GroupMode::Manage
             }),
         ];
+        if group.busy_down_after_ms > 0 {
+            settings.push(Setting::BusyDownAfterMs(group.busy_down_after_ms));
+        }
         let wait_ms = core.settings.workloads.map(|workloads| workloads.accept_loss_after_ms);
         settings.extend(wait_ms.map(Setting::AcceptLossAfterMs));
         settings

@@ -143,6 +143,11 @@ imagePullPolicy: {{ . }}
 {{- if not (regexMatch "^v?0\\.[0-6](\\.|$)" (toString .Values.image.tag)) }}true{{ end }}
 {{- end }}
 
+{{/* Takes the root context. Empty if image.tag names a release before 0.8.0, which lacks busy-down-after-milliseconds. */}}
+{{- define "cfgserver.hasBusyTime" -}}
+{{- if not (regexMatch "^v?0\\.[0-7](\\.|$)" (toString .Values.image.tag)) }}true{{ end }}
+{{- end }}
+
 {{/*
 Takes the root context. Empty unless the Redis pods log in on the nodes as cfgserver-run. They do so without auth.enabled too, or they
 could not hand over in the rolling update that turns it on.

@@ -99,7 +99,12 @@ spec:
             - --name=$(POD_NAME).{{ $pods }}
             - --first={{ $name }}-0.{{ $pods }}
             - --members={{ $pods }}
-            - --set=down-after-milliseconds={{ int $redis.downAfterMilliseconds }}
+            - --set=down-after-milliseconds={{ int ($redis.downAfterMilliseconds | default 5000) }}
+            {{- if not (kindIs "invalid" $redis.busyDownAfterMilliseconds) }}
+            - --set=busy-down-after-milliseconds={{ int $redis.busyDownAfterMilliseconds }}
+            {{- else if include "cfgserver.hasBusyTime" $ }}
+            - --set=busy-down-after-milliseconds={{ if $redis.downAfterMilliseconds }}0{{ else }}30000{{ end }}
+            {{- end }}
             {{- if not (kindIs "invalid" $redis.confirmingReplicas) }}
             - --set=confirming-replicas={{ int $redis.confirmingReplicas }}
             {{- end }}

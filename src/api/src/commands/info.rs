@@ -257,6 +257,9 @@ fn raft(text: &mut InfoText, _: &Session, view: &View<'_>) {
     text.line("revision", view.state.revision());
     let own = view.state.nodes().get(&node.id);
     text.line("raft_address", own.map_or("", |own| &own.address));
+    if node.has_remote_peer() {
+        text.line("raft_several_hosts", 1);
+    }
     let initial_defaults = &view.state.header().initial_defaults;
     if !initial_defaults.is_empty() {
         text.line("initial_defaults", initial_defaults);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cfgserver_model::resp::{Reply, glob_matches};
 use cfgserver_model::settings::{self, TABLE};
-use cfgserver_model::{GroupConfig, GroupName, Setting, SettingOverrides, Timestamp};
+use cfgserver_model::{GroupConfig, GroupName, GroupOverrides, Setting, SettingOverrides, Timestamp};
 use cfgserver_protocol::Write;
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{Command, SettingSource, State};
@@ -47,8 +47,13 @@ pub(super) fn get(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
 /// Returns the fleet-wide defaults, including initial and built-in values.
 fn defaults(state: &State) -> Vec<(String, String, SettingSource)> {
     let none = SettingOverrides::default();
-    let of_file = passed_on(state.defaults().unwrap_or(&none), &SettingSource::Defaults);
-    let mut own = passed_on(state.header().initial_defaults.level(), &SettingSource::InitialDefaults);
+    let in_file = state.defaults().unwrap_or(&none);
+    let of_file = passed_on(in_file, &SettingSource::Defaults);
+    let initial = state
+        .header()
+        .initial_defaults
+        .below(&GroupOverrides::inherit_all(), &[&in_file.settings]);
+    let mut own = passed_on(&initial, &SettingSource::InitialDefaults);
     own.retain(|(name, ..)| !of_file.iter().any(|(replaced, ..)| replaced == name));
     own.extend(of_file);
     // Omit the built-in quorum: a group with no configured quorum to inherit keeps its own.

@@ -213,6 +213,7 @@ impl<'a> GroupIssues<'a> {
         problems.extend(refusing(&self.refusing));
         problems.extend(incidents(IncidentKind::RefusesNodes));
         problems.extend(incidents(IncidentKind::WritesToReplica));
+        problems.extend(incidents(IncidentKind::LoopbackAddress));
         problems
     }
 
@@ -241,6 +242,7 @@ impl<'a> GroupIssues<'a> {
         problems.extend(self.quarantined());
         problems.extend(incidents(IncidentKind::MissingUsers));
         problems.extend(incidents(IncidentKind::WouldRefuseWrites));
+        problems.extend(incidents(IncidentKind::UnsavedRole));
         problems.extend(certificates::of_instances(
             sources,
             &self.certificate_ends,

@@ -27,6 +27,8 @@ pub(super) enum IncidentKind {
     ReplicaStuck,
     MissingUsers,
     WouldRefuseWrites,
+    UnsavedRole,
+    LoopbackAddress,
 }
 
 impl IncidentKind {
@@ -57,6 +59,14 @@ impl IncidentKind {
                     "would refuse writes after a failover",
                     "would refuse writes after a failover",
                 ],
+            ),
+            Self::UnsavedRole => (
+                "unsaved-role",
+                ["could not save its role", "could not save their roles"],
+            ),
+            Self::LoopbackAddress => (
+                "loopback-address",
+                ["is known by a loopback address", "are known by loopback addresses"],
             ),
             Self::MissingUsers => (
                 "missing-users",
@@ -167,6 +177,23 @@ impl<'a> Incident<'a> {
             let text = format!("{why}. Redis replicates neither users nor requirepass: set them on every instance");
             add(IncidentKind::MissingUsers, None, text);
         }
+        for (address, error) in group.unsaved_members() {
+            let fault = SetupFault::UnwritableConfigFile(error.to_owned());
+            let text = format!(
+                "of {name} {}, and then save the role: cfgserver group add --check-rewrite {} {address}",
+                fault.describe(name),
+                shell::operand(name)
+            );
+            add(IncidentKind::UnsavedRole, Some(address), text);
+        }
+        for address in loopback_members(sources, group) {
+            let text = format!(
+                "of {name} is known by a loopback address, which means another instance on each host. Run cfgserver group remove {0}, and \
+                 then cfgserver group add {0} with an address of its primary that all hosts reach",
+                shell::operand(name)
+            );
+            add(IncidentKind::LoopbackAddress, Some(address), text);
+        }
         found
     }
 
@@ -174,6 +201,12 @@ impl<'a> Incident<'a> {
         self.instance
             .map_or_else(|| self.group.to_string(), |address| address.to_string())
     }
+}
+
+/// Returns the members with a loopback address, if the nodes are on several hosts.
+fn loopback_members(sources: &StatusInput<'_>, group: &Group) -> impl Iterator<Item = Address> {
+    let on_loopback = |address: &Address| address.ip.is_loopback() && sources.node.has_remote_peer();
+    group.members.keys().copied().filter(on_loopback)
 }
 
 /// Returns the replicas that may be promoted, if all of them would refuse writes afterwards. A failover prefers one that would not.

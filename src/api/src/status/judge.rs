@@ -8,7 +8,7 @@ use cfgserver_failover::planner::{
     FailoverBlocker, Ineligible, PlannerInput, PlannerState, Selection, SelectionPurpose, failover_blocker,
     has_candidate, recovery_advice, select,
 };
-use cfgserver_model::text::{count, shell};
+use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
 
@@ -193,7 +193,6 @@ fn why_not_replaced(
     selection: &Selection,
 ) -> String {
     let is_down = |address: &Address| seen.get(address).and_then(down_since).is_some();
-    let all_are_down = group.replicas().all(|(address, _)| is_down(address));
     let follows = seen
         .get(&group.primary)
         .and_then(|sighting| sighting.last_info.as_ref()?.primary);
@@ -230,8 +229,10 @@ fn why_not_replaced(
                 against_replicas(group, selection) + &with_unproven_copy(group, seen, selection).unwrap_or_default()
             }
         },
-        // With all instances down, report the replicas: they are what needs repair, not the failover backoff.
-        Some(FailoverBlocker::Braked(_)) if all_are_down => against_replicas(group, selection),
+        Some(held @ FailoverBlocker::Braked(_)) if group.outage.is_some() => {
+            let left_ms = held.remaining_ms(sources.times).unwrap_or_default();
+            format!("{held}; the wait ends in {}", format_duration(left_ms))
+        }
         // The monitored instance is itself a replica: SENTINEL MONITOR was given the wrong address.
         Some(FailoverBlocker::NoReplica) if follows.is_some() => {
             let other = follows.map(|other| other.to_string()).unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::planner::failover_blocker;
+use cfgserver_failover::planner::{BRAKE_HOLD_MS, FailoverBlocker, failover_blocker};
 use cfgserver_model::text::format_duration;
 use cfgserver_model::{
     Address, DurationMs, Group, Instant, LinkState, RedisClusterSnapshot, ShardNumber, Sighting, Verdict,
@@ -41,6 +41,18 @@ impl PrimaryTrouble {
     pub(super) fn describe(self, group: &Group, seen: &BTreeMap<Address, Sighting>, now: Instant) -> String {
         let (primary, sighting) = (group.primary, seen.get(&group.primary));
         let (what, detail) = match self {
+            Self::Silent { since } if sighting.is_some_and(|sighting| sighting.busy_since.is_some()) => {
+                let is_script = sighting.is_some_and(|sighting| sighting.last_error().starts_with("BUSY"));
+                let evidence = if is_script {
+                    "it replies BUSY"
+                } else {
+                    "no reply, but its host responds"
+                };
+                (
+                    format!("has been busy for {}", format_duration(now.since(since))),
+                    Some(evidence.to_owned()),
+                )
+            }
             Self::Silent { since } => (
                 format!("has not replied for {}", format_duration(now.since(since))),
                 sighting.and_then(|sighting| Some(sighting.error.as_ref()?.to_string())),
@@ -95,12 +107,23 @@ impl Suspect {
             return None;
         };
         let sighting = seen.get(&group.primary)?;
+        let silent_ms = sources.now.since(since);
         let mut down_after_ms = group.config.effective_down_after_ms();
         if sighting.refused && group.config.refused_after_ms > 0 {
             down_after_ms = down_after_ms.min(group.config.refused_after_ms);
+        } else if sighting.busy_since.is_some() {
+            down_after_ms = group.config.effective_busy_down_after_ms();
         }
-        let left_ms = down_after_ms.saturating_sub(sources.now.since(since));
-        let blocker = failover_blocker(group, sources.times)
+        let mut blocker = failover_blocker(group, sources.times);
+        // The backoff only delays a failover, and not that of a process which has ended.
+        if let Some(backoff) = blocker.take_if(|blocker| matches!(blocker, FailoverBlocker::Braked(_)))
+            && !sighting.refused
+        {
+            let held_ms = silent_ms + backoff.remaining_ms(sources.times).unwrap_or_default();
+            down_after_ms = down_after_ms.max(held_ms.min(BRAKE_HOLD_MS));
+        }
+        let left_ms = down_after_ms.saturating_sub(silent_ms);
+        let blocker = blocker
             .filter(|blocker| blocker.remaining_ms(sources.times).is_none_or(|ms| ms > left_ms))
             .map(|blocker| blocker.to_string())
             .or_else(|| sources.node.leader.is_none().then(|| "there is no leader".to_owned()))

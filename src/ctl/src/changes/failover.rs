@@ -1,4 +1,4 @@
-//! `cfgserver failover`: switches the primary of one group, without losing writes where possible.
+//! `cfgserver failover` and `cfgserver switchover`: switch the primary of one group, without losing writes where possible.
 
 use std::io::{self, IsTerminal as _};
 
@@ -29,6 +29,8 @@ const REPLICA_CONNECT_TIMEOUT_MS: DurationMs = 2_000;
 const FAILOVER_START_TIMEOUT_MS: DurationMs = 2_000;
 /// A primary that keeps its connections may be silent for this long because of a fork or a slow command.
 const STALL_MS: DurationMs = 3_000;
+/// The leader may have missed the primary for this much less time than the node that answers.
+const LEADER_LATE_MS: DurationMs = 1_000;
 
 pub const FAILOVER_HELP: &str = "\
 Promotes a replica to be the group's new primary. If the current primary is healthy, this is a switchover and no writes are lost.
@@ -37,6 +39,15 @@ Otherwise the command shows what may be lost and asks for confirmation.
   cfgserver failover orders-1 --check
   cfgserver failover orders-1
   cfgserver failover orders-1 --to 10.0.0.7:6379
+
+Exit codes: 0 the group has a new primary, 1 refused or failed, 64 invalid command line.";
+
+pub const SWITCHOVER_HELP: &str = "\
+Lets the primary hand over to a replica, without losing writes. If a primary that counts as up cannot hand over, nothing changes, with or
+without --yes. A primary that is down is replaced as by cfgserver failover.
+
+  cfgserver switchover orders-1 --check
+  cfgserver switchover orders-1 --to 10.0.0.7:6379
 
 Exit codes: 0 the group has a new primary, 1 refused or failed, 64 invalid command line.";
 
@@ -74,8 +85,17 @@ enum Outcome {
     NeedsForce(String),
 }
 
-/// One run of `cfgserver failover`.
+/// The name under which the command was given.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Failover,
+    /// Never replaces a primary that counts as up.
+    Switchover,
+}
+
+/// One run of the command.
 struct Failover<'a> {
+    verb: Verb,
     options: &'a FailoverOptions,
     operator: &'a Operator,
     nodes: &'a ClusterClient,
@@ -85,6 +105,15 @@ struct Failover<'a> {
 
 /// Runs `cfgserver failover`; returns the exit code.
 pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run(Verb::Failover, options, operator, nodes)
+}
+
+/// Runs `cfgserver switchover`; returns the exit code.
+pub fn switchover(options: &FailoverOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run(Verb::Switchover, options, operator, nodes)
+}
+
+fn run(verb: Verb, options: &FailoverOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let group = settled_status(nodes, &options.group).await?;
         if let Some(why) = obstacle(&group).filter(|_| options.check) {
@@ -92,6 +121,7 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &ClusterC
         }
         let to = options.target(&group).await?.map(|row| row.address.clone());
         let run = Failover {
+            verb,
             options,
             operator,
             nodes,
@@ -182,6 +212,7 @@ impl Failover<'_> {
 
     /// Replaces a primary that cannot hand over, for the reason `why`.
     async fn force(&self, group: &GroupStatus, why: &str) -> anyhow::Result<u8> {
+        self.check_may_force(group, why)?;
         let (options, target) = (self.options, self.target(group));
         let risk = loss(group, target) + &overwritten(group, target.filter(|_| options.allow_old_data));
         self.tell(&format!("{}: {why}.\n{risk}", change(group, target)));
@@ -200,12 +231,13 @@ impl Failover<'_> {
         let clock = Clock::start();
         let since = clock.now();
         let mut now = read_status(self.nodes, &group.name).await?;
-        while self.awaits_verdict(&now) && clock.now().since(since) < group.down_after_ms {
+        while self.awaits_verdict(&now) && clock.now().since(since) < group.down_after_ms + LEADER_LATE_MS {
             tokio::time::sleep(POLL_INTERVAL).await;
             now = read_status(self.nodes, &group.name).await?;
         }
         // The nodes may have failed over meanwhile, and their new primary must not be replaced too.
         if now.condition.primary == group.condition.primary {
+            self.check_may_force(&now, "it responds again")?;
             let old_data = options.allow_old_data.then_some("ALLOW-OLD-DATA");
             let sent = send_command(self.operator, self.nodes, &self.request(group, old_data)).await;
             // If the nodes have just begun the same failover, its end is the answer.
@@ -226,10 +258,38 @@ impl Failover<'_> {
         Ok(self.finish(group, outcome, true))
     }
 
-    /// Whether the nodes would refuse the failover for now: with `confirming-replicas`, a primary that counts as up must hand over.
+    /// Refuses a switchover whose primary counts as up, and cannot hand over for the reason `why`.
+    fn check_may_force(&self, group: &GroupStatus, why: &str) -> Result<(), CommandRefused> {
+        let is_down = |row: &InstanceRow| row.is_primary && row.state == InstanceState::Down;
+        if self.verb == Verb::Failover || group.instances.iter().any(is_down) {
+            return Ok(());
+        }
+        let mut flags = Vec::new();
+        if let Some(to) = &self.to {
+            flags.push(shell::option("--to", to).to_string());
+        }
+        if self.options.allow_old_data {
+            flags.push("--allow-old-data".to_owned());
+        }
+        let arguments = if flags.is_empty() {
+            shell::operand(&group.name).to_string()
+        } else {
+            shell::operand_with(&group.name, &flags.join(" ")).to_string()
+        };
+        Err(CommandRefused(format!(
+            "{} cannot hand over, and remains the primary of {}: {why}. To replace it anyway, which may lose writes: cfgserver failover \
+             {arguments}",
+            group.condition.primary, group.name
+        )))
+    }
+
+    /// Whether the nodes would refuse the failover for now: with `confirming-replicas`, a primary must hand over until it has missed
+    /// down-after.
     fn awaits_verdict(&self, group: &GroupStatus) -> bool {
         let is_silent = group.problems.iter().any(|problem| problem.kind == "primary-silent");
-        is_silent && group.confirmed_writes.is_some() && !self.options.allow_old_data
+        let overdue_ms = group.down_after_ms + LEADER_LATE_MS;
+        let is_overdue = group.instances.iter().any(|row| row.silent_ms >= Some(overdue_ms));
+        is_silent && !is_overdue && group.confirmed_writes.is_some() && !self.options.allow_old_data
     }
 
     /// Names the members that could not replicate after the switchover, and returns their number.

@@ -34,8 +34,13 @@ pub(super) async fn resolve_among(name: &str, known: &BTreeSet<IpAddr>) -> Resul
     Ok(found)
 }
 
+/// Returns the addresses of a host; none if it cannot be resolved.
+pub(crate) async fn resolve_host(name: &str) -> Vec<IpAddr> {
+    net::resolve(name.to_owned(), RESOLVE_TIMEOUT).await.unwrap_or_default()
+}
+
 /// Whether an external address belongs to this machine.
-fn is_own(ip: IpAddr) -> bool {
+pub(crate) fn is_own(ip: IpAddr) -> bool {
     !ip.is_loopback() && net::source_address(SocketAddr::new(ip, ROUTE_PORT)).is_ok_and(|source| source == ip)
 }
 

@@ -328,7 +328,7 @@ fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, TomlSettings>) -> TomlSet
     }
     common.retain(|name, _| fleet.redis_clusters.is_empty() || !RedisClusterConfig::SETTINGS.contains(name));
     // As defaults, Sentinel's timings would override the cluster's initial ones for all other groups too.
-    for row in [&settings::DOWN_AFTER, &settings::REFUSED_AFTER] {
+    for row in settings::TIMINGS {
         common.retain(|name, value| *name != row.name || value.to_string() != row.default_value().to_string());
     }
     for pool in fleet.pool_settings.values() {

@@ -1,5 +1,6 @@
 //! `cfgserver group`.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,12 +8,12 @@ use cfgserver_api::commands::check_setting;
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, block_on, request};
 use cfgserver_client::login::{ClusterClient, error_text};
 use cfgserver_client::operator::Operator;
-use cfgserver_client::replies::{self, Fields};
+use cfgserver_client::replies::{self, Fields, Info};
 use cfgserver_client::terminal::{say_document, say_sanitized};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::settings::{self, DOWN_AFTER, REFUSED_AFTER, SettingValueKind, TABLE};
+use cfgserver_model::settings::{self, BUSY_DOWN_AFTER, DOWN_AFTER, REFUSED_AFTER, SettingValueKind, TABLE};
 use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{DurationMs, GroupName, HostPort, SetupFault, parse_duration};
 use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME};
@@ -20,7 +21,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{Change, ChangeOptions, Confirmation, node, query, refused};
-use crate::changes::{parse_duration_arg, run_command};
+use crate::changes::{is_own, parse_duration_arg, resolve_host, run_command};
 use crate::status::{self, StatusOptions, StatusView};
 
 pub const HELP: &str = "\
@@ -32,7 +33,7 @@ Examples:
   cfgserver group pause orders --for 2h          # no automatic failover meanwhile
   cfgserver group show orders
 
-add also checks how Redis is configured, and warns. For that it sends CONFIG REWRITE, as the first failover would. Repeat it to check again.
+add also checks how Redis is configured, and warns. It changes no file. Repeat it to check again.
 
 Exit codes: 0 done, 2 something needs attention, 1 refused or failed, 64 invalid command line.";
 
@@ -58,6 +59,9 @@ pub struct AddOptions {
     /// A setting, such as down-after-milliseconds=3000; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = assignment)]
     set: Vec<Assignment>,
+    /// Test whether Redis can save its role, by sending CONFIG REWRITE. That changes redis.conf, as the first failover would
+    #[arg(long)]
+    check_rewrite: bool,
     #[command(flatten)]
     login: InstanceLogin,
     #[command(flatten)]
@@ -217,6 +221,10 @@ impl Assignments {
         Vec::from_iter(self.without_secrets().map(|(name, value)| format!("{name}={value}"))).join(", ")
     }
 
+    fn has(&self, wanted: &str) -> bool {
+        self.0.iter().any(|(name, _)| name == wanted)
+    }
+
     fn quorum(&self) -> Option<u32> {
         let (_, quorum) = self.0.iter().rfind(|(name, _)| name == "quorum")?;
         quorum.parse().ok()
@@ -299,7 +307,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
                     ))
                     .await?;
             }
-            let warnings = check_instances(change, &["CFG", "CHECK", name]).await;
+            let warnings = check_instances(change, options).await;
             let document =
                 json!({ "group": name, "added": false, "settings": settings.to_json(), "warnings": warnings });
             let changed = match settings.to_text() {
@@ -311,6 +319,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             print_warnings(nodes, &warnings);
             return Ok(EXIT_OK);
         }
+        refuse_loopback(nodes, name, primary).await?;
         if primary.ip().is_none() {
             enable_host_names(change).await?;
         }
@@ -326,13 +335,13 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             false => first_contact(nodes, &group).await?,
         };
         let warnings = match problem {
-            None => check_instances(change, &["CFG", "CHECK", name, "REWRITE"]).await,
+            None => check_instances(change, options).await,
             Some(_) => Vec::new(),
         };
         let problem = problem.or_else(|| quorum_problem(quorum, voters));
         let timings = match change.is_dry_run() {
             true => None,
-            false => find(nodes, name).await.ok().flatten().as_ref().and_then(timings),
+            false => timings(nodes, name).await,
         };
         let document = json!({
             "group": name, "added": true, "primary": primary.to_string(), "quorum": quorum, "settings": settings.to_json(), "problem": problem,
@@ -354,14 +363,18 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
 }
 
 /// Returns the mistakes in the configuration of a group's instances. The group is added, so a check that fails is not the command's failure.
-async fn check_instances(change: Change<'_>, request: &[&str]) -> Vec<String> {
+async fn check_instances(change: Change<'_>, options: &AddOptions) -> Vec<String> {
     if change.is_dry_run() {
         change
             .nodes
             .print_error("A dry run does not contact the instances, so their configuration is not checked.");
         return Vec::new();
     }
-    let why = match change.nodes.query_document(request).await {
+    let mut request = vec!["CFG", "CHECK", &options.name];
+    if options.check_rewrite {
+        request.push("REWRITE");
+    }
+    let why = match change.nodes.query_document(&request).await {
         Ok(Ok(warnings)) => return warnings,
         Ok(Err(refusal)) => refusal,
         Err(error) => error.to_string(),
@@ -375,14 +388,61 @@ fn print_warnings(nodes: &ClusterClient, warnings: &[String]) {
     }
 }
 
-/// Returns the settings that decide when a primary is replaced, from a reply to `SENTINEL MASTER`.
-fn timings(entry: &Reply) -> Option<Assignments> {
-    let fields = Fields::parse(entry).ok()?;
+/// Returns the settings that decide when a primary is replaced; `None` if they cannot be read.
+async fn timings(nodes: &ClusterClient, name: &str) -> Option<Assignments> {
+    let entry = find(nodes, name).await.ok()??;
+    let fields = Fields::parse(&entry).ok()?;
     let assignment = |name: &str| Some((name.to_owned(), fields.get(name)?.to_owned()));
-    Some(Assignments(vec![
-        assignment(DOWN_AFTER.name)?,
-        assignment(REFUSED_AFTER.name)?,
-    ]))
+    let mut all = vec![assignment(DOWN_AFTER.name)?, assignment(REFUSED_AFTER.name)?];
+    if let Some(ms) = busy_down_after_ms(nodes, name).await {
+        all.push((BUSY_DOWN_AFTER.name.to_owned(), ms.to_string()));
+    }
+    Some(Assignments(all))
+}
+
+/// Returns a group's time for a busy primary; `None` if it has none, or the node does not tell.
+async fn busy_down_after_ms(nodes: &ClusterClient, name: &str) -> Option<DurationMs> {
+    let settings = query(nodes, &["CFG", "GET", name, BUSY_DOWN_AFTER.name]).await.ok()?;
+    let entry = replies::list(&settings, "the settings are not a list").ok()?.first()?;
+    Fields::parse(entry).ok()?.number("value").filter(|ms| *ms > 0)
+}
+
+/// Refuses a primary that each node would look for on its own host. The other nodes would vote it down, and replace it.
+async fn refuse_loopback(nodes: &ClusterClient, name: &str, primary: &HostPort) -> anyhow::Result<()> {
+    if !is_loopback_for_a_node(nodes, primary).await? {
+        return Ok(());
+    }
+    let info = query(nodes, &["INFO", "raft"]).await?;
+    if Info::parse(&info)?.get("raft_several_hosts") != Some("1") {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "{primary} means a loopback address, but the nodes are on several hosts, and each would look for the primary on its own. Give an \
+         address that all nodes, replicas and clients reach: cfgserver group add {} HOST:{}",
+        shell::operand(name),
+        primary.port
+    )))
+}
+
+/// Debian resolves a host's own name to a loopback address, which matters if a node runs on this host too.
+async fn is_loopback_for_a_node(nodes: &ClusterClient, primary: &HostPort) -> anyhow::Result<bool> {
+    if primary.is_loopback() || primary.ip().is_some() {
+        return Ok(primary.is_loopback());
+    }
+    if !resolve_host(&primary.host)
+        .await
+        .first()
+        .is_some_and(IpAddr::is_loopback)
+    {
+        return Ok(false);
+    }
+    for member in node::members(nodes).await? {
+        let found = resolve_host(&HostPort::parse_node(&member.address)?.host).await;
+        if found.into_iter().any(|ip| ip.is_loopback() || is_own(ip)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn voters(nodes: &ClusterClient) -> anyhow::Result<u32> {
@@ -521,6 +581,7 @@ pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> 
     run_command(nodes, async {
         let settings = Assignments::of(&options.settings, &options.login)?;
         let known = warnings(&existing(nodes, name).await?);
+        let busy_ms = busy_down_after_ms(nodes, name).await;
         change
             .send(&Vec::from_iter(
                 ["SENTINEL", "SET", name].into_iter().chain(settings.words()),
@@ -540,6 +601,17 @@ pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let current = existing(nodes, name).await.map(|entry| warnings(&entry));
         for warning in current.iter().flatten().filter(|warning| !known.contains(warning)) {
             change.tell(&format!("Warning: {warning}"));
+        }
+        if let Some(ms) = busy_ms
+            && !settings.has(BUSY_DOWN_AFTER.name)
+            && busy_down_after_ms(nodes, name).await.is_none()
+        {
+            nodes.print_error(&format!(
+                "A primary that is only busy is now replaced after down-after too. To keep giving it {}: cfgserver group set {} {}={ms}",
+                format_duration(ms),
+                shell::operand(name),
+                BUSY_DOWN_AFTER.name
+            ));
         }
         Ok(EXIT_OK)
     })

@@ -110,7 +110,7 @@ pub struct TransferOptions {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Member {
     id: NodeId,
-    address: String,
+    pub(super) address: String,
     /// `leader`, `follower` or `learner`.
     pub(super) role: &'static str,
     down: bool,

@@ -10,6 +10,9 @@
 //!
 //! As in Sentinel, down-after counts from the first probe without an acceptable reply, never from the last reply. So the PING
 //! interval affects how late an instance is Down, but cannot make it Down early.
+//!
+//! A busy primary and a lost host both miss their PINGs. But the busy primary's kernel still acknowledges them, or it replies `BUSY`.
+//! Each such *sign of life* restarts down-after, until busy-down-after has passed since the first unanswered probe.
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, RunId, Verdict};
@@ -49,6 +52,8 @@ pub struct DetectorRules {
     pub recorded_role: Role,
     /// How long a probe may go without an acceptable reply before the instance is Down.
     pub down_after_ms: DurationMs,
+    /// How long signs of life can keep a primary Up, and how long a script may run before it is killed.
+    pub busy_down_after_ms: DurationMs,
     /// Refused connections for this long make the instance Down; 0 turns that off.
     pub refused_after_ms: DurationMs,
     /// A restarted primary that keeps replying LOADING for this long is Down; 0 turns that off.
@@ -88,6 +93,8 @@ pub enum PingReply {
     /// `+PONG`
     Pong,
     /// `-LOADING` or `-MASTERDOWN`: alive, but not ready.
+    NotReady,
+    /// `-BUSY`: a script or a module blocks the instance.
     Busy,
     /// The instance rejects this node's credentials or has reached `maxclients`. It may still serve
     /// other clients.
@@ -165,7 +172,9 @@ struct Silence {
     from: Instant,
     /// The earliest time for a verdict: see [`FailureDetector::on_turn`].
     not_before: Instant,
-    /// Whether down-after had passed in an earlier turn.
+    /// The last sign of life since then, moved forward likewise.
+    alive_at: Option<Instant>,
+    /// Whether the allowed time had passed in an earlier turn.
     has_run_out: bool,
 }
 
@@ -177,6 +186,11 @@ struct Streak {
 }
 
 impl DetectorRules {
+    /// Whether signs of life postpone the verdict.
+    pub fn tolerates_busy(&self) -> bool {
+        self.recorded_role == Role::Primary && self.busy_down_after_ms > self.down_after_ms
+    }
+
     /// Returns the maximum milliseconds between connection attempts: the PING interval, capped at a
     /// second.
     pub fn retry_ms(&self) -> DurationMs {
@@ -249,6 +263,7 @@ impl FailureDetector {
         self.silence.get_or_insert(Silence {
             from: now,
             not_before: now,
+            alive_at: None,
             has_run_out: false,
         });
     }
@@ -259,14 +274,13 @@ impl FailureDetector {
     /// are read. So the verdict never falls in the turn in which down-after runs out, and a late turn postpones it by its
     /// lateness. Later turns do not, or an overloaded node would never vote.
     pub fn on_turn(&mut self, late_ms: DurationMs, now: Instant) {
-        let down_after_ms = self.rules.down_after_ms;
         if let Some(silence) = &mut self.silence
             && !silence.has_run_out
             && !self.verdict.is_down()
         {
-            let reading_ms = late_ms.min(down_after_ms / 2).max(1);
+            let reading_ms = late_ms.min(self.rules.down_after_ms / 2).max(1);
             silence.not_before = silence.not_before.max(now.plus(reading_ms));
-            silence.has_run_out = now.since(silence.from) >= down_after_ms;
+            silence.has_run_out = now >= silence.runs_out_at(&self.rules);
         }
     }
 
@@ -278,11 +292,50 @@ impl FailureDetector {
         if answer == PingReply::Pong {
             self.rebooted_at = None;
         }
-        if matches!(answer, PingReply::Pong | PingReply::Busy) {
-            self.ok_at = Some(now);
-            self.out_of_sight = false;
-            self.silence = None;
+        match answer {
+            PingReply::Pong | PingReply::NotReady => {
+                self.ok_at = Some(now);
+                self.out_of_sight = false;
+                self.silence = None;
+            }
+            PingReply::Busy => self.on_sign_of_life(now),
+            // An instance that replies with another error is broken, not busy.
+            PingReply::Locked | PingReply::Unacceptable => {
+                if let Some(silence) = &mut self.silence {
+                    silence.alive_at = None;
+                }
+            }
         }
+    }
+
+    /// Records that the instance replied `BUSY`, or that its host acknowledged a probe, at that time. Only an acceptable reply ends a
+    /// Down verdict.
+    pub fn on_sign_of_life(&mut self, at: Instant) {
+        if self.seeks_signs_of_life()
+            && let Some(silence) = &mut self.silence
+            && at > silence.alive_at.unwrap_or(silence.from)
+        {
+            silence.alive_at = Some(at);
+            silence.has_run_out = false;
+        }
+    }
+
+    /// Whether a sign of life would postpone the verdict.
+    pub fn seeks_signs_of_life(&self) -> bool {
+        self.rules.tolerates_busy() && !self.verdict.is_down() && !defects::is_on(Mutation::BusyIsDown)
+    }
+
+    /// Returns since when a primary has not replied, if it is not Down and still shows signs of life.
+    pub fn busy_since(&self, now: Instant) -> Option<Instant> {
+        let silence = self.silence?;
+        let is_recent = now.since(silence.alive_at?) < self.rules.down_after_ms / 2;
+        (is_recent && self.seeks_signs_of_life()).then_some(silence.from)
+    }
+
+    /// Whether the instance is Down, and has had all the time that a busy one gets.
+    pub fn has_exceeded_busy_time(&self, now: Instant) -> bool {
+        let is_over = |silence: Silence| now.since(silence.from) >= self.rules.busy_down_after_ms;
+        self.verdict.is_down() && self.silence.is_some_and(is_over)
     }
 
     /// Records a connection that was refused, or reset before any reply. Attempts that are far
@@ -441,8 +494,8 @@ impl FailureDetector {
     /// have recovered since, and cannot say so unasked.
     pub fn last_probe_due(&self) -> Option<Instant> {
         let silence = self.silence.filter(|_| self.locked_at.is_none())?;
-        let down_after_ms = self.rules.down_after_ms;
-        Some(silence.from.plus(down_after_ms - down_after_ms / LAST_PROBE_DIVISOR))
+        let lead_ms = self.rules.down_after_ms / LAST_PROBE_DIVISOR;
+        Some(silence.runs_out_at(&self.rules).minus(lead_ms))
     }
 
     /// Whether the instance reports `role:slave` although it is recorded as primary. INFO is then read every second.
@@ -473,18 +526,32 @@ impl FailureDetector {
     /// Returns when the current silence makes the instance Down.
     fn silence_ends(&self) -> Option<Instant> {
         let silence = self.silence?;
-        Some(silence.from.plus(self.rules.down_after_ms).max(silence.not_before))
+        Some(silence.runs_out_at(&self.rules).max(silence.not_before))
     }
 
     fn discount_silence(&mut self, stall: Stall) {
         if let Some(silence) = &mut self.silence {
             silence.from = stall.discount(silence.from);
+            silence.alive_at = silence.alive_at.map(|at| stall.discount(at));
             silence.has_run_out = false;
         }
     }
 
     fn reboot_counts(&self) -> bool {
         self.rules.recorded_role == Role::Primary && self.rules.reboot_down_after_ms > 0
+    }
+}
+
+impl Silence {
+    /// Returns when the instance has gone without an acceptable reply for as long as it may.
+    fn runs_out_at(&self, rules: &DetectorRules) -> Instant {
+        match self.alive_at {
+            Some(alive_at) if rules.tolerates_busy() => {
+                let busy_end = self.from.plus(rules.busy_down_after_ms);
+                alive_at.plus(rules.down_after_ms).min(busy_end)
+            }
+            _ => self.from.plus(rules.down_after_ms),
+        }
     }
 }
 

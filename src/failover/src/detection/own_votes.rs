@@ -2,8 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, Group, GroupId, Sighting, Verdict};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, Instant, Isolation, Sighting, Verdict};
 use cfgserver_protocol::{Vote, VoteAck, VoteReport, VoteVerdict};
+
+/// Time within which every node has observed an instance that became reachable: one failing connection attempt, the backoff, and a
+/// vote report.
+pub(crate) const SEEN_AGAIN_MS: DurationMs = 3_500;
 
 /// Holds this node's votes and tracks which of them the leader has accepted.
 #[derive(Debug)]
@@ -75,8 +79,10 @@ impl Voter {
         at_once
     }
 
-    pub fn has_down_vote(&self) -> bool {
-        self.votes.values().any(|vote| vote.verdict == VoteVerdict::Down)
+    /// Returns the groups whose primary this node votes Down.
+    pub fn down_groups(&self) -> impl Iterator<Item = GroupId> {
+        let down = self.votes.values().filter(|vote| vote.verdict == VoteVerdict::Down);
+        down.map(|vote| vote.key.group)
     }
 
     /// Makes the next report a full one, for the new leader.
@@ -109,6 +115,16 @@ pub fn cast_vote<'a>(group: &Group, sightings: impl Iterator<Item = (&'a Address
         }
     }
     vote
+}
+
+/// Whether a Down verdict may only show that this node was isolated. Its connections wait for seconds before they retransmit, so the
+/// primary may answer again unnoticed. A refused connection has got through.
+pub(crate) fn may_stem_from(isolation: Isolation, primary: &Sighting, now: Instant) -> bool {
+    let Verdict::Down { since } = primary.verdict else {
+        return false;
+    };
+    let is_silent = !primary.refused && !primary.is_down_early;
+    is_silent && since >= isolation.from && now.since(isolation.until) < SEEN_AGAIN_MS
 }
 
 /// Converts a sighting of the primary to a vote. A node that the primary rejects abstains: it knows

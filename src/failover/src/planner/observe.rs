@@ -68,6 +68,7 @@ impl PlannerState {
         // Forget the pause of an instance that has left the group: it expires automatically.
         self.paused = self.paused.take().filter(|paused| known(&paused.address));
         self.orders.retain(|address, _| known(address));
+        self.writes_blocked_at.retain(|address, _| known(address));
         self.order_backoffs.retain(|(_, _, until)| now < *until);
         let lost = input.group.lost.as_ref();
         self.reported

@@ -96,6 +96,11 @@ pub enum Order {
     Require { replicas: u32 },
     /// Close the client connections of a former primary, so that clients look up the primary again.
     CloseClients,
+    /// Pause the writes of a former primary that cannot be demoted yet (`CLIENT PAUSE WRITE`).
+    BlockWrites {
+        /// The pause ends by itself after this time.
+        ms: DurationMs,
+    },
     /// Save the configuration as that of a replica of nobody, and return to the present role, all in one step.
     SaveFence(ResumedRole),
 }
@@ -150,6 +155,7 @@ impl Order {
             | Self::TakeBack
             | Self::Require { .. }
             | Self::CloseClients
+            | Self::BlockWrites { .. }
             | Self::SaveFence(_) => false,
         }
     }
@@ -188,6 +194,7 @@ impl fmt::Display for Order {
             Self::Disconnect => f.write_str("disconnect from the primary"),
             Self::Require { replicas } => write!(f, "set min-replicas-to-write {replicas}"),
             Self::CloseClients => f.write_str("disconnect clients"),
+            Self::BlockWrites { ms } => write!(f, "block writes {ms} ms"),
             Self::SaveFence(_) => f.write_str("save the start fence"),
         }
     }

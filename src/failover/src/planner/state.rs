@@ -79,6 +79,8 @@ pub struct PlannerState {
     pub(crate) switch_known: Option<(Revision, Instant)>,
     /// Set while clients may still be connected to a former primary.
     pub(crate) stranded_clients: Option<Box<StrandedClients>>,
+    /// The former primaries whose writes this leader blocks, and when it last sent that order.
+    pub(crate) writes_blocked_at: BTreeMap<Address, Instant>,
     pub(crate) lookups: BTreeMap<(Host, u16), HostLookup>,
     /// When leadership was last offered to another node.
     pub(crate) offered_at: Option<Instant>,
@@ -294,6 +296,7 @@ impl PlannerState {
                     offset: None,
                 });
             }
+            Order::BlockWrites { .. } => _ = self.writes_blocked_at.insert(address, now),
             Order::ReplicaOf { .. }
             | Order::Hold
             | Order::Unpause
@@ -369,7 +372,10 @@ impl PlannerState {
                 }
             }
             // Forget the pause even if the order failed: it expires automatically.
-            (Order::Unpause, _) => self.paused = self.paused.take().filter(of_another),
+            (Order::Unpause, _) => {
+                self.paused = self.paused.take().filter(of_another);
+                self.writes_blocked_at.remove(&address);
+            }
             (Order::TakeBack, _) if result.is_ok() => self.paused = self.paused.take().filter(of_another),
             _ => {}
         }

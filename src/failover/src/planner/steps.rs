@@ -15,12 +15,14 @@
 //! stage Promote      promote           fence, offsets, order, proof -> commit the switch; or abort
 //! stage Undo         undo              a coordinated failover failed: restore the old primary -> abort
 //! stage Reconfigure  reconfigure       the old primary first, then the other replicas, a few at a time -> end
-//! always, last       stranded_clients  disconnect the clients of former primaries once all nodes know the switch
+//! always, last       block_writes      block the writes of a former primary that loads, until it is demoted
+//!                    stranded_clients  disconnect the clients of former primaries once all nodes know the switch
 //! ```
 //!
 //! [`fencing`], [`start_fence`], [`upkeep`] and [`recover`] keep *confirmed writes* safe, as `docs/internals/confirmed-writes.md` explains.
 
 pub(super) mod after_restore;
+pub(super) mod block_writes;
 pub(super) mod bridges;
 pub(super) mod fail_over;
 pub(super) mod fencing;

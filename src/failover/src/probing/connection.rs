@@ -17,6 +17,8 @@ pub enum ConnectionSlot {
 pub enum ProbeRequest {
     Ping,
     Info,
+    /// A further `PING` behind an unanswered one, which gives the instance's kernel something to acknowledge. The reply is ignored.
+    KeepAlive,
     /// `CLIENT SETNAME`: labels the connection for operators. The reply is ignored.
     Name,
     /// `PUBSUB NUMSUB`: counts the Sentinels subscribed to the instance.

@@ -110,6 +110,8 @@ pub enum ProbeEvent<'a> {
     Answered(ConnectionSlot, ProbeRequest, &'a Reply),
     /// The instance replied to INFO, and the reply is already parsed.
     Informed(ConnectionSlot, Arc<InstanceInfo>),
+    /// The instance's host has acknowledged all that was sent on the connection, the last of it at this time.
+    Acknowledged(ConnectionSlot, Instant),
 }
 
 /// An action for the probe's task to execute.
@@ -125,6 +127,8 @@ pub enum ProbeAction {
     Close(ConnectionSlot),
     /// Send a request, pipelined after the pending ones.
     Send(ConnectionSlot, ProbeRequest),
+    /// Ask the kernel whether the requests before this action were acknowledged. If so, pass [`ProbeEvent::Acknowledged`].
+    CheckAcknowledged(ConnectionSlot),
     /// Apply the group's current `rename-command` mapping to the connection.
     RenameCommands(ConnectionSlot),
     /// Lend the connection to the waiting order. The probe then awaits it like a new one.
@@ -208,6 +212,7 @@ impl InstanceProbe {
                 self.note_answer(slot, ProbeRequest::Info, turn.now);
                 self.take_facts(slot, info, &[], turn);
             }
+            ProbeEvent::Acknowledged(slot, at) => self.acknowledged(slot, at),
         }
         self.advance(before.as_ref(), turn);
         self.turn_at = self.wake_at(turn.now);
@@ -306,6 +311,21 @@ impl InstanceProbe {
         }
     }
 
+    fn acknowledged(&mut self, slot: ConnectionSlot, at: Instant) {
+        let Some(open) = self.connection(slot).open() else {
+            return;
+        };
+        // A proxy whose server is gone acknowledges each new connection, and then closes it.
+        if !open.heard && self.detector.was_refused() {
+            return;
+        }
+        self.detector.on_sign_of_life(at);
+        if slot != self.main {
+            // Keep a connection that works: each new one takes a place in the busy instance's backlog from its clients.
+            self.second_at = self.second_at.max(at.plus(SECOND_RENEW_MS));
+        }
+    }
+
     fn note_answer(&mut self, slot: ConnectionSlot, request: ProbeRequest, now: Instant) {
         if let Some(open) = self.connection(slot).open() {
             open.answered(request);
@@ -384,11 +404,7 @@ impl InstanceProbe {
             self.pinged_at = now;
             self.ping_at = self.phase.next(now, self.detector.rules().period_ms());
             for slot in [self.main, self.main.other()] {
-                // Allow one outstanding PING per connection, so that requests do not pile up in a hung instance.
-                let open = self.connection(slot).open();
-                if open.is_some_and(|open| open.ping_sent_at.is_none()) {
-                    self.send(slot, ProbeRequest::Ping, turn);
-                }
+                self.ping(slot, turn);
             }
         }
         let main = self.main;
@@ -404,6 +420,20 @@ impl InstanceProbe {
             }
             self.info_asked_at = now;
             self.info_at = self.info_due(turn);
+        }
+    }
+
+    /// Sends a PING. Behind an unanswered one it sends more only while that can postpone the verdict, so that requests do not pile up
+    /// in a hung instance.
+    fn ping(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
+        let Some(open) = self.connection(slot).open() else {
+            return;
+        };
+        if open.ping_sent_at.is_none() {
+            self.send(slot, ProbeRequest::Ping, turn);
+        } else if self.detector.seeks_signs_of_life() {
+            turn.actions.push(ProbeAction::CheckAcknowledged(slot));
+            self.send(slot, ProbeRequest::KeepAlive, turn);
         }
     }
 
@@ -537,7 +567,7 @@ impl InstanceProbe {
             ProbeRequest::Dir => self.sighting.dir(DataDir::from_reply(answer)),
             ProbeRequest::Sentinels | ProbeRequest::SentinelList => self.take_sentinels(slot, answer, turn),
             ProbeRequest::SavePoints => self.sighting.save_points(has_save_points(answer)),
-            ProbeRequest::Name | ProbeRequest::ScriptKill => {}
+            ProbeRequest::KeepAlive | ProbeRequest::Name | ProbeRequest::ScriptKill => {}
         }
     }
 
@@ -545,21 +575,21 @@ impl InstanceProbe {
         let (meaning, text) = ping_answer(answer);
         self.detector.on_ping_reply(meaning, turn.now);
         self.sighting.error(&with_rename_hint(text));
-        if text.starts_with("BUSY") {
+        if meaning == PingReply::Busy {
             self.kill_script(slot, turn);
         }
-        if slot != self.main && matches!(meaning, PingReply::Pong | PingReply::Busy) {
+        if slot != self.main && matches!(meaning, PingReply::Pong | PingReply::NotReady) {
             turn.log(ProbeLogEntry::SecondAnswers);
             let silent = std::mem::replace(&mut self.main, slot);
             self.close(silent, turn);
         }
     }
 
-    /// Sends SCRIPT KILL once while the instance is down, as Sentinel does. Only the leader does
+    /// Sends SCRIPT KILL once while the instance is down, as Sentinel does, but not before busy-down-after. Only the leader does
     /// so, and not in mode `observe`. Redis refuses to kill a script that has written.
     fn kill_script(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
         let may = turn.is_leader && self.context.group.config.mode == GroupMode::Manage;
-        if may && self.detector.verdict().is_down() && !self.sighting.has_script_killed() {
+        if may && self.detector.has_exceeded_busy_time(turn.now) && !self.sighting.has_script_killed() {
             turn.log(ProbeLogEntry::ScriptKilled);
             self.send(slot, ProbeRequest::ScriptKill, turn);
             self.sighting.script_killed();
@@ -686,7 +716,8 @@ fn has_save_points(answer: &Reply) -> Option<bool> {
 fn ping_answer(answer: &Reply) -> (PingReply, &str) {
     match answer {
         Reply::Simple(text) if text == "PONG" => (PingReply::Pong, ""),
-        Reply::Error(text) if is_not_ready_error(text) => (PingReply::Busy, text),
+        Reply::Error(text) if is_not_ready_error(text) => (PingReply::NotReady, text),
+        Reply::Error(text) if text.starts_with("BUSY") => (PingReply::Busy, text),
         Reply::Error(text) if is_access_error(text) => (PingReply::Locked, text),
         Reply::Error(text) => (PingReply::Unacceptable, text),
         _ => (PingReply::Unacceptable, "unexpected answer to ping"),
@@ -841,6 +872,7 @@ fn rules(group: &Group, address: Address, pace: ProbeLevel, turn: &ProbeTurn<'_>
             true => config.effective_down_after_ms().min(NO_ADDRESS_MS),
             false => config.effective_down_after_ms(),
         },
+        busy_down_after_ms: config.busy_down_after_ms,
         refused_after_ms: config.refused_after_ms,
         reboot_down_after_ms: config.reboot_down_after_ms,
         min_interval_ms: turn.settings.min_interval_ms,

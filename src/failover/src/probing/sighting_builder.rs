@@ -235,6 +235,7 @@ impl SightingBuilder {
         let is_down_early = detector.verdict().is_down() && cause == Some(DownCause::Refused);
         self.changed |= put(&mut sighting.verdict, detector.verdict())
             | put(&mut sighting.is_down_early, is_down_early)
+            | put(&mut sighting.busy_since, detector.busy_since(now))
             | put(&mut sighting.rebooting, detector.is_rebooting())
             | put(&mut sighting.script_killed, script_killed)
             | put(&mut sighting.locked_out, cause == Some(DownCause::Locked))

@@ -6,11 +6,11 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, NodeId, Sighting};
-use cfgserver_protocol::{VoteAck, VoteReport};
+use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, Isolation, NodeId, Sighting};
+use cfgserver_protocol::{VoteAck, VoteReport, VoteVerdict};
 use cfgserver_state::State;
 
-use crate::detection::{Tally, Voter, cast_vote};
+use crate::detection::{Tally, Voter, cast_vote, may_stem_from};
 use crate::planner::{self, PlannerInput};
 
 /// Longest time without a report while a primary is down, or after a report has failed.
@@ -24,9 +24,10 @@ pub const REPORT_TIMEOUT_MS: DurationMs = 1_000;
 #[derive(Debug)]
 pub struct VoteReporter {
     votes: Voter,
-    /// Groups that need a candidate. Their votes are recomputed for every report, because
-    /// eligibility changes with every INFO.
-    seekers: BTreeSet<GroupId>,
+    /// Groups whose votes are recomputed for every report: those that need a candidate, because eligibility changes with every INFO,
+    /// and those whose Down vote is withheld.
+    unsettled: BTreeSet<GroupId>,
+    isolation: Option<Isolation>,
     /// A leader is known.
     led: bool,
     awaits_answer: bool,
@@ -42,7 +43,8 @@ impl VoteReporter {
     pub fn new(sequence: u64) -> Self {
         Self {
             votes: Voter::new(sequence),
-            seekers: BTreeSet::new(),
+            unsettled: BTreeSet::new(),
+            isolation: None,
             led: false,
             awaits_answer: false,
             sent_at: Instant::default(),
@@ -57,6 +59,14 @@ impl VoteReporter {
         self.led = led;
         self.awaits_answer = false;
         self.due = now;
+    }
+
+    /// Sets this node's present or last isolation. Call it before each report.
+    pub fn set_isolation(&mut self, isolation: Option<Isolation>) {
+        if std::mem::replace(&mut self.isolation, isolation) != isolation {
+            // An isolation shows only after some seconds, so it may have caused votes that were cast before.
+            self.unsettled.extend(self.votes.down_groups());
+        }
     }
 
     /// Whether a vote that changes now is reported at once. Otherwise it goes with the next report.
@@ -79,13 +89,19 @@ impl VoteReporter {
         sightings: impl Fn(GroupId) -> S,
         (times, now): (ClockReading, Instant),
     ) -> VoteReport {
-        let again = std::mem::take(&mut self.seekers);
+        let again = std::mem::take(&mut self.unsettled);
         for id in changed.union(&again).copied() {
             let vote = state.group(id).map(|group| {
                 let sightings = sightings(id);
                 let mut vote = cast_vote(group, sightings.borrow().iter());
+                if let (Some(isolation), Some(primary)) = (self.isolation, sightings.borrow().get(&group.primary))
+                    && may_stem_from(isolation, primary, now)
+                {
+                    self.unsettled.insert(id);
+                    vote.verdict = VoteVerdict::Unknown;
+                }
                 if planner::needs_candidate(group) {
-                    self.seekers.insert(id);
+                    self.unsettled.insert(id);
                     vote.fit = Some(fit_replicas(group, state, sightings.borrow(), (times, now)));
                 }
                 vote
@@ -103,7 +119,8 @@ impl VoteReporter {
         self.awaits_answer = false;
         if self.votes.on_ack(ack) {
             self.due = now;
-        } else if ack == Some(&VoteAck::Taken) && self.seekers.is_empty() && !self.votes.has_down_vote() {
+        } else if ack == Some(&VoteAck::Taken) && self.unsettled.is_empty() && self.votes.down_groups().next().is_none()
+        {
             self.due = self.sent_at.next_multiple_of(IDLE_REFRESH_MS);
         }
     }
@@ -193,6 +210,37 @@ mod tests {
             let interval_ms = if is_down { REFRESH_MS } else { IDLE_REFRESH_MS };
             assert_eq!(reporter.due(), Some(NOW.plus(interval_ms)));
         }
+    }
+
+    #[test]
+    fn a_down_vote_from_an_isolation_counts_only_after_some_seconds_of_contact() {
+        let state = crate::probing::testing::with_group(&State::default(), 1);
+        let group = state.group_named("group1").unwrap();
+        let isolation = Isolation {
+            from: NOW.minus(8_000),
+            until: NOW,
+        };
+        // Returns how long after the isolation the vote is Down.
+        let down_after_ms = |since: Instant, refused: bool| {
+            let sighting = Sighting {
+                verdict: Verdict::Down { since },
+                refused,
+                ..Sighting::default()
+            };
+            let seen = |_| BTreeMap::from([(group.primary, sighting.clone())]);
+            let mut reporter = VoteReporter::new(7);
+            reporter.leadership_changed(true, since);
+            reporter.report([group.id].into(), &state, seen, (ClockReading::default(), since));
+            (0..10_000).step_by(100).find(|ms| {
+                reporter.on_ack(None, NOW.plus(*ms));
+                reporter.set_isolation(Some(isolation));
+                let report = reporter.report([].into(), &state, seen, (ClockReading::default(), NOW.plus(*ms)));
+                report.votes[0].verdict == VoteVerdict::Down
+            })
+        };
+        assert_eq!(down_after_ms(NOW.minus(7_000), false), Some(3_500));
+        assert_eq!(down_after_ms(NOW.minus(7_000), true), Some(0), "its port is closed");
+        assert_eq!(down_after_ms(NOW.minus(9_000), false), Some(0), "it was down before");
     }
 
     #[test]

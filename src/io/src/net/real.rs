@@ -146,6 +146,10 @@ pub(super) fn limit_unreceived(stream: &TcpStream, limit: Duration) -> io::Resul
     SockRef::from(stream).set_tcp_user_timeout(Some(limit))
 }
 
+pub(super) fn since_acknowledged(stream: &TcpStream) -> Option<Duration> {
+    super::tcp_info::since_acknowledged(stream)
+}
+
 pub(super) fn finish(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).shutdown(std::net::Shutdown::Write)
 }
@@ -170,6 +174,24 @@ mod tests {
         assert!(connected.nodelay().unwrap() && !accepted.nodelay().unwrap());
         prepare(&accepted).unwrap();
         assert!(accepted.nodelay().unwrap());
+    }
+
+    #[tokio::test]
+    async fn bytes_that_the_peer_does_not_read_are_acknowledged() {
+        let (connected, _accepted) = pair().await;
+        let idle = Duration::from_millis(300);
+        tokio::time::sleep(idle).await;
+        assert!(since_acknowledged(&connected).unwrap() > idle / 2);
+        let is_fresh = || since_acknowledged(&connected).is_some_and(|age| age < idle / 2);
+        let acknowledged = async {
+            while !is_fresh() {
+                connected.try_write(b"PING\r\n").unwrap();
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), acknowledged)
+            .await
+            .unwrap();
     }
 
     #[tokio::test]

@@ -301,6 +301,12 @@ impl Stream {
         socket::limit_unreceived(&self.socket, limit)
     }
 
+    /// Returns how long ago the peer's kernel last acknowledged bytes; `None` while some are not acknowledged. A kernel does that
+    /// even while its process reads nothing.
+    pub fn since_acknowledged(&self) -> Option<Duration> {
+        socket::since_acknowledged(&self.socket)
+    }
+
     /// Returns read and write halves that can be used concurrently.
     pub fn split(&mut self) -> (&Self, &Self) {
         (self, self)

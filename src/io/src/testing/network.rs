@@ -143,6 +143,11 @@ pub(crate) fn limit_unreceived(_stream: &TcpStream, _limit: Duration) -> io::Res
     Ok(())
 }
 
+/// A simulated kernel acknowledges at once, unless it cannot be reached.
+pub(crate) fn since_acknowledged(stream: &TcpStream) -> Option<Duration> {
+    stream.0.is_acknowledged().then_some(Duration::ZERO)
+}
+
 /// Shuts down the write half. Reading is still possible.
 pub(crate) fn finish(stream: &TcpStream) -> io::Result<()> {
     stream.0.finish();

@@ -21,6 +21,7 @@ pub type LinkDirection = (IpAddr, IpAddr);
 struct NetworkFaults {
     cuts: BTreeSet<LinkDirection>,
     refusing: BTreeSet<IpAddr>,
+    silent: BTreeSet<IpAddr>,
     dying: Option<IpAddr>,
     waiting: Vec<Waker>,
 }
@@ -34,6 +35,7 @@ pub fn clear() {
     change(|faults| {
         faults.cuts.clear();
         faults.refusing.clear();
+        faults.silent.clear();
         faults.dying = None;
     });
 }
@@ -57,6 +59,15 @@ pub fn refuse(machine: IpAddr, refuses: bool) {
             faults.refusing.remove(&machine);
         }
     });
+}
+
+/// Sets the machines that acknowledge nothing, because they have no power.
+pub fn set_silent(machines: BTreeSet<IpAddr>) {
+    FAULTS.with_borrow_mut(|faults| faults.silent = machines);
+}
+
+pub(crate) fn is_silent(machine: IpAddr) -> bool {
+    FAULTS.with_borrow(|faults| faults.silent.contains(&machine))
 }
 
 /// Marks the machine whose process is being killed, so that its connections are closed in the order

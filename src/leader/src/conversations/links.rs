@@ -153,6 +153,10 @@ pub trait OrderConnection: InstanceConnection {
     fn is_borrowed(&self) -> bool {
         false
     }
+    /// Returns, once, how the `CONFIG REWRITE` of the last order has ended.
+    fn take_rewrite_result(&mut self) -> Option<Result<(), String>> {
+        None
+    }
     /// Reads INFO again.
     fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>>;
     /// Sends an order to the process `expected`, calling `may_write` right before the write.

@@ -19,7 +19,7 @@ use tracing::{debug, info, warn};
 
 use crate::conversations::lost_writes::{PendingResync, WritePause, unpause_writes};
 use crate::conversations::{
-    Fence, InFlightGuard, LeaderContext, OrderConnection, may_send_orders, yield_to_later_generation,
+    Fence, InFlightGuard, LeaderContext, OrderConnection, config_files, may_send_orders, yield_to_later_generation,
 };
 use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner};
 
@@ -241,6 +241,12 @@ pub(super) async fn send_order(
     };
     if writes == WritePause::Paused {
         unpause_writes(connection, run_id).await;
+    }
+    // A process without a file has nothing that it could save.
+    if let Some(rewritten) = connection.take_rewrite_result()
+        && connection.last_info().config_file.is_some()
+    {
+        config_files::record_rewrite(context, (group.id, address), run_id, rewritten).await;
     }
     match &result {
         Ok(_) => {

@@ -14,7 +14,7 @@ use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::State;
 use cfgserver_state::sentinel::warnings;
 
-use crate::conversations::{Fence, LeaderContext, QUERY_TIMEOUT, all};
+use crate::conversations::{Fence, LeaderContext, QUERY_TIMEOUT, all, config_files};
 
 /// How long to wait for the probes of a group that has just been added.
 const DISCOVERY_MS: DurationMs = 2_000;
@@ -22,8 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Modules that are part of the server, and so are not written to its file.
 const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
 
-/// Replies with one sentence for each fault, as a JSON array. Only a new group asks for `rewrites`, because a rewrite undoes an
-/// edit of the file that waits for a restart.
+/// Replies with one sentence for each fault, as a JSON array. Without `rewrites` it only reads: a rewrite undoes an edit of the file
+/// that waits for a restart, and makes Redis ignore later edits of `requirepass`.
 pub async fn check_setup(
     context: &dyn LeaderContext,
     name: &GroupName,
@@ -107,7 +107,8 @@ async fn try_rewrite(
         let is_managed = group.config.mode == GroupMode::Manage && !group.manages_minimum() && group.failover.is_none();
         is_member && is_managed && info.config_file.is_some() && !info.loading
     };
-    if !is_desired(&context.state(), info) || has_loaded_modules(&sighting.info_text()) {
+    let is_overdue = group.failed_rewrites.contains_key(&info.run_id);
+    if !is_desired(&context.state(), info) || has_loaded_modules(&sighting.info_text()) && !is_overdue {
         return None;
     }
     let login = InstanceConnectInfo::new(address, &group.config);
@@ -124,7 +125,11 @@ async fn try_rewrite(
         .await
     {
         Err(OrderError::Refused(error)) => Some((address, SetupFault::of_rewrite(error)?)),
-        _ => None,
+        Ok(_) => {
+            config_files::record_rewrite(context, (group.id, address), &info.run_id, Ok(())).await;
+            None
+        }
+        Err(_) => None,
     }
 }
 

@@ -181,9 +181,8 @@ fn replaced_defaults(draft: &FleetPlanDraft<'_>, passed_on: &mut BTreeMap<(Strin
             // The default quorum is a majority, which depends on the number of nodes, so there is no value to show.
             return String::new();
         }
-        let levels = [draft.state.header().initial_defaults.level(), defaults];
-        let levels = levels.into_iter().map(|level| level.settings.as_slice());
-        text(row, &settings::inherited(&GroupConfig::default(), levels))
+        let initial = &draft.state.header().initial_defaults;
+        text(row, &initial.inherited(&GroupConfig::default(), &[&defaults.settings]))
     };
     for (place, row) in TABLE.iter().enumerate() {
         if old.get(row.name) != new.get(row.name) {

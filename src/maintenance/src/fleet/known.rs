@@ -151,14 +151,11 @@ fn merge_group(
         true => in_file,
         false => in_place(&in_file, &now),
     };
-    let config = with(
-        &settings::inherited(
-            &GroupConfig::default(),
-            levels(&cluster.initial_defaults, &cluster.present, name),
-        ),
-        &known.own.settings,
-    );
-    let inherited = settings::inherited(&config, levels(&cluster.initial_defaults, wanted, name));
+    let inherited = |fleet: &Fleet, own: &[Setting], known: &GroupConfig| {
+        let levels: Vec<&[Setting]> = levels(fleet, name).chain([own]).collect();
+        cluster.initial_defaults.inherited(known, &levels)
+    };
+    let config = inherited(&cluster.present, &known.own.settings, &GroupConfig::default());
     let (in_file, now) = (rows(&file.own.settings), rows(&known.own.settings));
     let last_rows = last.map(|last| rows(&last.own.settings));
     let mut settings = Vec::new();
@@ -166,7 +163,8 @@ fn merge_group(
         let (in_file, now) = (in_file.get(row.name), now.get(row.name));
         let value = match in_file {
             Some(settings) => text(row, &with(&config, settings)),
-            None => text(row, &inherited),
+            // An inherited value can depend on the settings that were chosen before it.
+            None => text(row, &inherited(wanted, &settings, &config)),
         };
         // Keep the file's form if the effective value is the same, whether it is inherited or the group's own.
         let is_same = value == text(row, &config);
@@ -189,19 +187,14 @@ fn merge_group(
 }
 
 /// Returns the levels of settings that a group inherits. Later levels take precedence.
-fn levels<'a>(
-    initial: &'a InitialDefaults,
-    fleet: &'a Fleet,
-    group: &'a GroupName,
-) -> impl Iterator<Item = &'a [Setting]> {
+fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'a [Setting]> {
     let serves = move |name: &&PoolName| {
         let servers = fleet.pools.get(*name).map(|pool| pool.servers.as_slice());
         servers.is_some_and(|servers| servers.iter().any(|server| server.group == *group))
     };
     let pools = fleet.pool_settings.keys().filter(serves);
     let pools = pools.filter_map(move |name| fleet.pool_settings.get(name));
-    [initial.level(), &fleet.defaults]
-        .into_iter()
+    std::iter::once(&fleet.defaults)
         .chain(pools)
         .map(|own| own.settings.as_slice())
 }

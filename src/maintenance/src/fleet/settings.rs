@@ -61,17 +61,16 @@ impl<'a> FileSettings<'a> {
         levels.map(|level| level.settings.as_slice())
     }
 
-    /// Returns the configuration that a group inherits once the file is applied. If the file sets no quorum,
+    /// Returns the configuration of a group with these own settings once the file is applied. If the file sets no quorum,
     /// that of `known` is kept.
-    fn inherited(&self, group: &GroupName, known: &GroupConfig) -> GroupConfig {
-        let mut levels = vec![self.initial.level().settings.as_slice()];
-        levels.extend(self.levels(group));
-        settings::inherited(known, levels.into_iter())
+    fn applied(&self, group: &GroupName, own: &SettingOverrides, known: &GroupConfig) -> GroupConfig {
+        let levels: Vec<&[Setting]> = self.levels(group).chain([own.settings.as_slice()]).collect();
+        self.initial.inherited(known, &levels)
     }
 
     /// Returns the configuration of a group that has yet to be created.
     pub(super) fn config(&self, group: &GroupName, own: &SettingOverrides) -> GroupConfig {
-        with(&self.inherited(group, &GroupConfig::default()), &own.settings)
+        self.applied(group, own, &GroupConfig::default())
     }
 
     /// Whether the file sets the group's mode, at any level.
@@ -193,7 +192,7 @@ pub(super) fn plan_group(
     let config = settings::clamp_to_minimums(&group.config);
     let (wanted, present) = (rows(&own.settings), in_config(&config));
     let last = last.map(|last| rows(&last.own.settings));
-    let inherited = file.inherited(&group.name, &config);
+    let applied = file.applied(&group.name, &own, &config);
     for row in TABLE.iter().copied().filter(|row| groups::may_be_in_file(row)) {
         let wanted = wanted.get(row.name);
         let own = present.get(row.name).filter(|_| group.own.has(row.name));
@@ -206,7 +205,7 @@ pub(super) fn plan_group(
         }
         let in_file = match wanted {
             Some(settings) => text(row, &with(&config, settings)),
-            None => text(row, &inherited),
+            None => text(row, &applied),
         };
         let is_same = in_file == text(row, &config) && !row.is_secret;
         match compare(last.as_ref(), &own, &wanted) {

@@ -66,6 +66,10 @@ pub struct GroupConfig {
     /// A write that `WAIT` has confirmed on this many replicas survives every automatic failover; 0 turns it off.
     #[serde(skip_serializing_if = "is_default")]
     pub confirming_replicas: u32,
+    /// How long a primary may go without an acceptable reply while its host acknowledges the probes, or while it replies `BUSY`.
+    /// [`GroupConfig::effective_busy_down_after_ms`] returns the effective value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub busy_down_after_ms: u64,
 }
 
 fn is_default_wait(ms: &Option<u64>) -> bool {
@@ -85,6 +89,11 @@ impl GroupConfig {
     /// setting, but at least [`GroupConfig::EFFECTIVE_DOWN_AFTER_MS_MIN`].
     pub fn effective_down_after_ms(&self) -> u64 {
         self.down_after_ms.max(Self::EFFECTIVE_DOWN_AFTER_MS_MIN)
+    }
+
+    /// Returns the time without a reply after which even a busy primary is Down, in milliseconds: the setting, but at least down-after.
+    pub fn effective_busy_down_after_ms(&self) -> u64 {
+        self.busy_down_after_ms.max(self.effective_down_after_ms())
     }
 
     /// Returns why cfgserver takes no automatic action on the group at wall-clock time `wall`, or
@@ -140,6 +149,7 @@ impl Default for GroupConfig {
             replicas_listed: ReplicasListed::All,
             accept_loss_after_ms: Some(Self::ACCEPT_LOSS_AFTER_MS),
             confirming_replicas: 0,
+            busy_down_after_ms: 0,
         }
     }
 }
@@ -197,4 +207,6 @@ pub enum Setting {
     Inherit(Arc<str>),
     /// `confirming-replicas` (cfgserver extension)
     ConfirmingReplicas(u32),
+    /// `busy-down-after-milliseconds` (cfgserver extension)
+    BusyDownAfterMs(u64),
 }

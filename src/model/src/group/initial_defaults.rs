@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::settings::{self, DOWN_AFTER, REFUSED_AFTER, SettingValueKind};
-use crate::{GroupConfig, Setting, SettingOverrides, Timestamp};
+use crate::settings::{self, DOWN_AFTER, SettingValueKind, TIMINGS};
+use crate::{GroupConfig, GroupOverrides, Setting, SettingOverrides, Timestamp};
 
 /// Timings that replace the built-in ones in one cluster. They are fixed when the cluster is bootstrapped, and rank below
 /// the defaults of a fleet file. As text: `KEY=VALUE`, joined by commas.
@@ -17,21 +17,62 @@ pub struct InitialDefaults(SettingOverrides);
 impl InitialDefaults {
     /// Returns the values that `cfgserver init` gives a new cluster.
     pub fn recommended() -> Self {
-        Self(vec![Setting::DownAfterMs(5_000), Setting::RefusedAfterMs(1_000)].into())
+        let timings = vec![
+            Setting::DownAfterMs(5_000),
+            Setting::RefusedAfterMs(1_000),
+            Setting::BusyDownAfterMs(30_000),
+        ];
+        Self(timings.into())
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the values as a level of inheritance.
-    pub fn level(&self) -> &SettingOverrides {
-        &self.0
+    /// Returns the feature level that nodes need to read these values.
+    pub fn required_level(&self) -> u32 {
+        self.0.settings.iter().map(settings::level).max().unwrap_or(1)
+    }
+
+    /// Returns the values that nodes of this feature level can read.
+    #[must_use]
+    pub fn up_to_level(&self, level: u32) -> Self {
+        let mut known = self.clone();
+        known.0.settings.retain(|setting| settings::level(setting) <= level);
+        known
+    }
+
+    /// Returns the values that apply to a group with these overrides, and these levels above the initial one.
+    ///
+    /// A down-after that a user sets has Sentinel's meaning, so the initial time for a busy primary does not extend it.
+    pub fn below(&self, own: &GroupOverrides, levels: &[&[Setting]]) -> SettingOverrides {
+        let mut inherited = levels.iter().copied().flatten();
+        let has_down_after =
+            own.has(DOWN_AFTER.name) || inherited.any(|setting| matches!(setting, Setting::DownAfterMs(_)));
+        let mut initial = self.0.clone();
+        if has_down_after {
+            initial
+                .settings
+                .retain(|setting| !matches!(setting, Setting::BusyDownAfterMs(_)));
+        }
+        initial
+    }
+
+    /// Like [`settings::inherit`], with these values below all levels.
+    pub fn inherit(&self, config: &GroupConfig, own: &GroupOverrides, levels: &[&[Setting]]) -> GroupConfig {
+        let initial = self.below(own, levels);
+        let all = std::iter::once(initial.settings.as_slice()).chain(levels.iter().copied());
+        settings::inherit(config, own, all)
+    }
+
+    /// Like [`settings::inherited`], with these values below all levels.
+    pub fn inherited(&self, known: &GroupConfig, levels: &[&[Setting]]) -> GroupConfig {
+        self.inherit(known, &GroupOverrides::inherit_all(), levels)
     }
 
     /// Returns the configuration of a group for which nothing else is set.
     pub fn config(&self) -> GroupConfig {
-        settings::inherited(&GroupConfig::default(), std::iter::once(self.0.settings.as_slice()))
+        self.inherited(&GroupConfig::default(), &[])
     }
 }
 
@@ -54,9 +95,14 @@ impl FromStr for InitialDefaults {
 
 /// Parses one `KEY=VALUE`.
 fn timing(assignment: &str) -> Result<Setting, String> {
-    let expected = || format!("expected {}=MS or {}=MS", DOWN_AFTER.name, REFUSED_AFTER.name);
+    let expected = || {
+        format!(
+            "expected KEY=MS, with one of {}",
+            TIMINGS.map(|row| row.name).join(", ")
+        )
+    };
     let (name, value) = assignment.split_once('=').ok_or_else(expected)?;
-    let mut rows = [&DOWN_AFTER, &REFUSED_AFTER].into_iter();
+    let mut rows = TIMINGS.into_iter();
     let row = rows.find(|row| row.name == name.trim()).ok_or_else(expected)?;
     let SettingValueKind::Ms { least, set } = row.kind else {
         return Err(expected());
@@ -83,12 +129,31 @@ mod tests {
 
     #[test]
     fn the_text_has_the_values_and_reads_back() {
-        let text = "down-after-milliseconds=5000,refused-after-milliseconds=1000";
+        let text = "down-after-milliseconds=5000,refused-after-milliseconds=1000,busy-down-after-milliseconds=30000";
         assert_eq!(InitialDefaults::recommended().to_string(), text);
         assert_eq!(text.parse(), Ok(InitialDefaults::recommended()));
         let spaced = text.replace(',', ", ").replace('=', " = ");
         assert_eq!(spaced.parse(), Ok(InitialDefaults::recommended()));
         assert_eq!("".parse(), Ok(InitialDefaults::default()));
+    }
+
+    #[test]
+    fn a_down_after_of_the_user_drops_only_the_initial_time_for_a_busy_primary() {
+        let (down, busy) = (Setting::DownAfterMs(5_000), Setting::BusyDownAfterMs(9_000));
+        let busy_ms = |own: &[&str], levels: &[&[Setting]]| {
+            let own = GroupOverrides {
+                names: Some(own.iter().map(|name| (*name).into()).collect()),
+                ..GroupOverrides::default()
+            };
+            let config = InitialDefaults::recommended().inherit(&GroupConfig::default(), &own, levels);
+            config.busy_down_after_ms
+        };
+        let (down, busy) = (std::slice::from_ref(&down), std::slice::from_ref(&busy));
+        assert_eq!(busy_ms(&["quorum"], &[]), 30_000);
+        assert_eq!(busy_ms(&[DOWN_AFTER.name], &[]), 0);
+        assert_eq!(busy_ms(&[], &[down]), 0);
+        assert_eq!(busy_ms(&[], &[busy, down]), 9_000);
+        assert_eq!(busy_ms(&[DOWN_AFTER.name], &[busy]), 9_000);
     }
 
     #[test]

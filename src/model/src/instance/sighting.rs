@@ -287,6 +287,8 @@ pub struct Sighting {
     pub refused: bool,
     /// The instance is Down only because it has refused connections for refused-after: down-after has not passed yet.
     pub is_down_early: bool,
+    /// Since when the primary has not replied acceptably, if it is not Down and its host acknowledges the probes or it replies `BUSY`.
+    pub busy_since: Option<Instant>,
     /// `CONFIG GET save` is not empty; `None` if the instance has not answered that.
     pub has_save_points: Option<bool>,
     /// The last access check found one of [`crate::RequiredCommand::FOR_MINIMUM`] denied.

@@ -159,6 +159,7 @@ fn points(order: &Order) -> Option<(FailPoint, FailPoint)> {
         | Order::Disconnect
         | Order::Require { .. }
         | Order::CloseClients
+        | Order::BlockWrites { .. }
         | Order::SaveFence(_) => None,
     }
 }

@@ -115,7 +115,13 @@ impl LeaderApi for LeaderRequestHandler {
     }
 
     fn start_instance(&self, name: GroupName, report: StartReport, by: RequestedBy) -> WriteFuture {
-        self.ask(name, OperatorRequestKind::Start(report), by)
+        let shared = self.shared.clone();
+        let role = self.ask(name.clone(), OperatorRequestKind::Start(report), by);
+        Box::pin(async move {
+            let role = role.await?;
+            conversations::record_supervised(shared.as_ref(), &name).await;
+            Ok(role)
+        })
     }
 
     fn explain(&self, name: GroupName) -> WriteFuture {

@@ -34,6 +34,7 @@ pub struct OrderLink<T: Transport = InstanceTarget> {
     origin: Origin,
     /// When the instance was demoted, it had at most one replica: the candidate.
     was_followed_by_one: bool,
+    last_rewrite: Option<Result<(), String>>,
     info: InstanceInfo,
 }
 
@@ -123,6 +124,7 @@ impl<T: Transport> OrderLink<T> {
             link,
             origin,
             was_followed_by_one: false,
+            last_rewrite: None,
             info,
         }
     }
@@ -155,8 +157,12 @@ impl<T: Transport> OrderLink<T> {
                 }
                 self.info = info.clone();
             }
-            match requests.outcome(answers.make_contiguous()) {
-                OrderPipelineOutcome::Done => return Ok(info),
+            let answers = answers.make_contiguous();
+            match requests.outcome(answers) {
+                OrderPipelineOutcome::Done => {
+                    self.last_rewrite = requests.rewrite_result(answers);
+                    return Ok(info);
+                }
                 OrderPipelineOutcome::Refused(text) => return Err(OrderError::Refused(text)),
                 OrderPipelineOutcome::Unsaved(text) => return Err(OrderError::Unsaved(text)),
                 OrderPipelineOutcome::Retry {
@@ -212,6 +218,10 @@ impl<T: Transport> InstanceConnection for OrderLink<T> {
 impl<T: Transport> OrderConnection for OrderLink<T> {
     fn is_borrowed(&self) -> bool {
         self.origin == Origin::Borrowed
+    }
+
+    fn take_rewrite_result(&mut self) -> Option<Result<(), String>> {
+        self.last_rewrite.take()
     }
 
     fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>> {

@@ -33,7 +33,7 @@ pub(super) struct OrderPipeline {
     decisive: Option<usize>,
     /// The first request is MULTI, and the last one before INFO is EXEC.
     is_transaction: bool,
-    /// The request after the decisive one is `CONFIG REWRITE`, and its failure is part of the outcome.
+    /// A failure of `CONFIG REWRITE` is the outcome.
     reports_unsaved: bool,
 }
 
@@ -78,7 +78,9 @@ impl OrderPipeline {
         let Some(answer) = answers.get(decisive) else {
             return OrderPipelineOutcome::Refused("reply missing".to_owned());
         };
-        if let Some(text) = self.rewrite_error(decisive, answers) {
+        if self.reports_unsaved
+            && let Some(Err(text)) = self.rewrite_result(answers)
+        {
             return OrderPipelineOutcome::Unsaved(text);
         }
         match answers {
@@ -94,15 +96,18 @@ impl OrderPipeline {
         }
     }
 
-    fn rewrite_error(&self, decisive: usize, answers: &[RedisReply]) -> Option<String> {
+    /// Returns how the order's `CONFIG REWRITE` has ended; `None` if it has none, or that was neither executed nor refused.
+    pub(super) fn rewrite_result(&self, answers: &[RedisReply]) -> Option<Result<(), String>> {
+        let rewrite = request(["CONFIG", "REWRITE"]);
+        let at = self.requests.iter().position(|request| *request == rewrite)?;
         let reply = match answers {
-            _ if !self.reports_unsaved => None,
             // The results of a transaction do not include MULTI.
-            [.., RedisReply::Array(results)] if self.is_transaction => results.get(decisive),
-            _ => answers.get(decisive + 1),
+            [.., RedisReply::Array(results)] if self.is_transaction => results.get(at - 1)?,
+            _ => answers.get(at)?,
         };
-        match reply.filter(|reply| is_refusal(reply))? {
-            RedisReply::Error(text) => Some(text.to_string()),
+        match reply {
+            RedisReply::Error(text) if is_refusal(reply) => Some(Err(text.to_string())),
+            _ if *reply == RedisReply::OK => Some(Ok(())),
             _ => None,
         }
     }

@@ -100,7 +100,7 @@ fn command(order: &Order) -> Vec<Bytes> {
     match order {
         Order::Promote => request(["SLAVEOF", "NO", "ONE"]),
         Order::ReplicaOf { primary, host, .. } => replicate_from(*primary, host.as_ref()),
-        Order::Pause { ms } => request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]),
+        Order::Pause { ms } | Order::BlockWrites { ms } => request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]),
         Order::Unpause => request(["CLIENT", "UNPAUSE"]),
         Order::Hold | Order::Disconnect | Order::StepDown { .. } | Order::SaveFence(_) => {
             request(["SLAVEOF", InstanceInfo::NO_PRIMARY, "0"])

@@ -56,12 +56,18 @@ impl Connection {
         link.certificate_end()
     }
 
+    /// Returns how long ago the instance's host last acknowledged bytes, if it has acknowledged all.
+    pub(super) fn since_acknowledged(&self) -> Option<Duration> {
+        let Self::Open(link, _) = self else { return None };
+        link.since_acknowledged()
+    }
+
     /// Queues a request. `name` is the client name for `CLIENT SETNAME`.
     pub(super) fn send(&mut self, what: ProbeRequest, name: &str) {
         let Self::Open(link, requests) = self else { return };
         requests.push_back(what);
         match what {
-            ProbeRequest::Ping => link.queue(&PING),
+            ProbeRequest::Ping | ProbeRequest::KeepAlive => link.queue(&PING),
             ProbeRequest::Info => link.queue(&request(["INFO"])),
             ProbeRequest::Name => link.queue(&request(["CLIENT", "SETNAME", name])),
             ProbeRequest::Sentinels => link.queue(&request(["PUBSUB", "NUMSUB", HELLO_CHANNEL])),

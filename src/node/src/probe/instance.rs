@@ -7,7 +7,7 @@ use cfgserver_failover::probing::{
     ConnectionSlot, GroupContext, InstanceProbe, ProbeAction, ProbeEvent, ProbeLogEntry, ProbePhase, ProbeRequest,
 };
 use cfgserver_io::watch;
-use cfgserver_model::{Address, Instant, Sighting, Timestamp};
+use cfgserver_model::{Address, DurationMs, Instant, Sighting, Timestamp};
 use cfgserver_redis::InstanceTarget;
 use cfgserver_state::foreign_sentinels::SentinelHello;
 use tokio_util::sync::CancellationToken;
@@ -119,17 +119,22 @@ impl InstanceProbeTask {
         // All probes run on one thread and share the action list, so that a PING allocates nothing.
         let mut actions = std::mem::take(&mut *lock(&self.shared.actions));
         let address = self.probe.address();
-        let wake = self
+        let mut wake = self
             .shared
             .turn(address, &mut actions, |turn| self.probe.handle(happening, turn));
+        let mut results = Vec::new();
         for action in actions.drain(..) {
-            self.carry_out(action);
+            results.extend(self.carry_out(action));
         }
         *lock(&self.shared.actions) = actions;
+        for result in results {
+            wake = self.turn(result);
+        }
         wake
     }
 
-    fn carry_out(&mut self, action: ProbeAction) {
+    /// Executes an action. Returns its result, if the probe needs one and it is known at once.
+    fn carry_out(&mut self, action: ProbeAction) -> Option<ProbeEvent<'static>> {
         let (shared, address) = (&self.shared, self.probe.address());
         let group = &self.probe.context().group;
         let target = || InstanceTarget::new(address, &group.config).with_tls(&shared.tls);
@@ -143,6 +148,10 @@ impl InstanceProbeTask {
             ProbeAction::Send(slot, request) => {
                 let name = (request == ProbeRequest::Name).then(|| lock(&shared.link_name).1.clone());
                 connections[slot as usize].send(request, name.as_deref().unwrap_or_default());
+            }
+            ProbeAction::CheckAcknowledged(slot) => {
+                let age_ms = DurationMs::try_from(connections[slot as usize].since_acknowledged()?.as_millis()).ok()?;
+                return Some(ProbeEvent::Acknowledged(slot, shared.clock.now().minus(age_ms)));
             }
             ProbeAction::RenameCommands(slot) => connections[slot as usize].update_renamed_commands(&target()),
             ProbeAction::Lend(slot) => connections[slot as usize].lend(address, &shared.lender),
@@ -162,6 +171,7 @@ impl InstanceProbeTask {
             ProbeAction::NoteSentinel(hello) => self.note_sentinel(hello),
             ProbeAction::Log(finding) => self.log(&finding),
         }
+        None
     }
 
     fn note_sentinel(&self, hello: SentinelHello) {

@@ -68,6 +68,7 @@ async fn report(reporter: &mut VoteReporter, shared: &ProbeState, votes: &dyn Vo
         }
         let sightings = |group| shared.board.sightings(group);
         let moment = (clock.times(), clock.now());
+        reporter.set_isolation(votes.last_isolation());
         let report = reporter.report(shared.changes.take(), &shared.board.state(), sightings, moment);
         let is_whole = report.whole;
         let answer = tokio::time::timeout(Duration::from_millis(REPORT_TIMEOUT_MS), votes.report(report)).await;

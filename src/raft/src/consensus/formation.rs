@@ -45,9 +45,12 @@ pub(super) struct BootstrapStatus {
     /// report it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) level: u32,
-    /// The defaults that the node's options give a new cluster.
+    /// The part of `all_defaults` that nodes of [`INITIAL_DEFAULTS_LEVEL`] know. They cannot read a reply with any other here.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) defaults: InitialDefaults,
+    /// The defaults that the node's options give a new cluster; `None` from nodes of that level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) all_defaults: Option<InitialDefaults>,
 }
 
 /// How a probed node is waiting to get into a cluster, if at all.
@@ -122,7 +125,8 @@ impl ConsensusCore {
                 ClusterJoinMode::Join => ReportedJoinState::Adoption,
             },
             level: LEVEL,
-            defaults: self.initial_defaults.clone(),
+            defaults: self.initial_defaults.up_to_level(INITIAL_DEFAULTS_LEVEL),
+            all_defaults: Some(self.initial_defaults.clone()),
         })
     }
 
@@ -232,7 +236,8 @@ impl ConsensusCore {
                     {
                         return Err(BootstrapBlocker::Refused(reason));
                     }
-                    wishes.insert(id, (probed.level, probed.defaults.clone()));
+                    let defaults = probed.all_defaults.as_ref().unwrap_or(&probed.defaults);
+                    wishes.insert(id, (probed.level, defaults.clone()));
                     match check_founder(&probed, address, founders) {
                         Ok(()) => _ = nodes.insert(id, probed.node),
                         Err(reason) => _ = missing.insert(id, reason),
@@ -293,13 +298,14 @@ impl ConsensusCore {
 }
 
 /// Returns the initial defaults of a new cluster, given each peer's feature level and option: those of the lowest id that
-/// has any. With a peer that would ignore them, and so compute another state, there are none.
+/// has any. Values that a peer does not know are left out, because it would compute another state.
 fn agreed_defaults(wishes: &BTreeMap<NodeId, (u32, InitialDefaults)>) -> InitialDefaults {
-    if wishes.values().any(|(level, _)| *level < INITIAL_DEFAULTS_LEVEL) {
-        return InitialDefaults::default();
-    }
+    let common_level = wishes.values().map(|(level, _)| *level).min().unwrap_or(LEVEL);
     let mut all = wishes.values().map(|(_, defaults)| defaults);
-    all.find(|defaults| !defaults.is_empty()).cloned().unwrap_or_default()
+    match all.find(|defaults| !defaults.is_empty()) {
+        Some(defaults) if common_level >= INITIAL_DEFAULTS_LEVEL => defaults.up_to_level(common_level),
+        _ => InitialDefaults::default(),
+    }
 }
 
 /// Why the cluster could not be bootstrapped in this round.
@@ -335,6 +341,9 @@ mod tests {
             (3, (LEVEL, other)),
         ]);
         assert_eq!(agreed_defaults(&wishes), usual);
+        wishes.insert(1, (INITIAL_DEFAULTS_LEVEL, none.clone()));
+        let known = "down-after-milliseconds=5000,refused-after-milliseconds=1000";
+        assert_eq!(agreed_defaults(&wishes).to_string(), known);
         wishes.insert(1, (INITIAL_DEFAULTS_LEVEL - 1, none.clone()));
         assert_eq!(agreed_defaults(&wishes), none);
     }

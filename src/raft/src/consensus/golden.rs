@@ -480,6 +480,7 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
             waits,
             level: 0,
             defaults: Default::default(),
+            all_defaults: None,
         };
         record(&mut book, &format!("answer to RAFT.PROBE, waits for {name}"), &probed);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cfgserver_io::{lock, watch};
 use cfgserver_model::{DurationMs, Instant, NodeId, NodeWarnings, RequestedBy};
+use cfgserver_model::{Isolation, MajorityContact};
 use cfgserver_protocol::{
     NodeStatus, PeerStatus, RaftRole, Requester, VoteAck, VoteReport, Write, WriteError, WriteReply,
 };
@@ -19,7 +20,7 @@ use super::types::Metrics;
 use crate::storage::DiskSpace;
 
 /// A peer that has not been heard from for this long, three missed pings, is shown as down.
-pub(super) const PEER_DOWN_MS: DurationMs = 3_000;
+pub(super) const PEER_DOWN_MS: DurationMs = MajorityContact::PEER_DOWN_MS;
 /// Timeout for tasks to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -72,6 +73,11 @@ impl RaftHandle {
     /// While it does, its applied state is barely staler than the lease.
     pub fn contact_left_ms(&self) -> DurationMs {
         self.core.contact_left_ms()
+    }
+
+    /// Returns the present or last period in which this node reached no majority.
+    pub fn last_isolation(&self) -> Option<Isolation> {
+        lock(&self.core.contacts.voters).last_isolation(self.core.clock.now())
     }
 
     /// Sends this node's verdicts to the leader, which may be this node.
@@ -176,6 +182,7 @@ impl RaftHandle {
             id,
             matched: matched(metrics, id),
             contact_ms,
+            is_remote: contact.is_some_and(|contact| contact.is_remote),
             down: silent_ms.is_some_and(|ms| ms > PEER_DOWN_MS),
             cannot_call: self.core.contacts.cannot_call(id, self.core.clock.now()),
             release: self.core.contacts.release(id),

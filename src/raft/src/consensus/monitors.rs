@@ -125,6 +125,8 @@ impl ConsensusCore {
         let others = metrics.membership_config.nodes().map(|(id, _)| *id);
         let others = others.filter(|id| *id != self.me).collect();
         self.contacts.set_members(&others, self.clock.now());
+        let other_voters = metrics.membership_config.voter_ids().filter(|id| *id != self.me);
+        lock(&self.contacts.voters).set_voters(other_voters, self.clock.now());
     }
 
     /// On the leader: records Raft's membership, and the cluster's id and protection, in the replicated state.

@@ -82,7 +82,7 @@ impl PeerService for RaftService {
     fn call(&self, caller: Caller, call: Call, body: Bytes) -> PeerReplyFuture {
         let core = self.0.clone();
         Box::pin(async move {
-            core.contacts.called_by(caller.id, core.clock.now());
+            core.contacts.called_by(caller.id, caller.is_remote, core.clock.now());
             let answer = core.answer(caller, call, body).await;
             answer.map_err(|text| format!("ERR {text}"))
         })

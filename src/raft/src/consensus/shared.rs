@@ -13,7 +13,8 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::locks::Checked;
 use cfgserver_model::release::Release;
 use cfgserver_model::{
-    DurationMs, InitialDefaults, Instant, Node, NodeId, NodeProtection, NodeRole, NodeWarnings, RequestedBy, Term,
+    DurationMs, InitialDefaults, Instant, MajorityContact, Node, NodeId, NodeProtection, NodeRole, NodeWarnings,
+    RequestedBy, Term,
 };
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
@@ -92,6 +93,7 @@ pub(super) enum ClusterJoinMode {
 #[derive(Default)]
 pub(super) struct Contacts {
     peers: Mutex<BTreeMap<NodeId, Contact>>,
+    pub(super) voters: Mutex<MajorityContact>,
     leader: Mutex<Option<Instant>>,
     /// When a majority last acknowledged a leader, as reported to this node by leaders.
     majority: Mutex<Option<Instant>>,
@@ -103,6 +105,8 @@ pub(super) struct Contacts {
 pub(super) struct Contact {
     pub(super) known_since: Instant,
     pub(super) last_heard: Option<Instant>,
+    /// Whether the peer's last request came from another host.
+    pub(super) is_remote: bool,
     /// How many pings in a row the peer has answered since it last called this node, and when it answered the first.
     one_way: Option<(u32, Instant)>,
     /// How many pings in a row the peer has not answered.
@@ -116,6 +120,7 @@ impl Contact {
         Self {
             known_since: now,
             last_heard: None,
+            is_remote: false,
             one_way: None,
             missed: 0,
             acknowledged: None,
@@ -125,13 +130,22 @@ impl Contact {
 
 impl Contacts {
     fn update(&self, id: NodeId, now: Instant, change: impl FnOnce(&mut Contact)) {
-        change(lock(&self.peers).entry(id).or_insert_with(|| Contact::new(now)));
+        let last_heard = {
+            let mut peers = lock(&self.peers);
+            let peer = peers.entry(id).or_insert_with(|| Contact::new(now));
+            change(peer);
+            peer.last_heard
+        };
+        if last_heard == Some(now) {
+            lock(&self.voters).on_heard(id, now);
+        }
     }
 
     /// Records a request from a peer. That is no sign of life while the peer cannot be reached, for example at a new
     /// address: it gets no log, and its vote cannot be asked for.
-    pub(super) fn called_by(&self, id: NodeId, now: Instant) {
+    pub(super) fn called_by(&self, id: NodeId, is_remote: bool, now: Instant) {
         self.update(id, now, |peer| {
+            peer.is_remote = is_remote;
             peer.one_way = None;
             if peer.missed < PINGS_MAX {
                 peer.last_heard = Some(now);

@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_io::net::{DetachedStream, Stream};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_model::NodeId;
+use cfgserver_model::access::is_local_connection;
 use cfgserver_model::resp::Request;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -39,6 +40,8 @@ pub struct Caller {
     pub id: NodeId,
     /// Whether the peer belongs to this node's cluster; otherwise it belongs to none yet.
     pub in_cluster: bool,
+    /// Whether the connection comes from another host.
+    pub is_remote: bool,
 }
 
 /// Future for the encoded reply to a peer's request, or an error text.
@@ -149,6 +152,7 @@ impl InboundPeerConnection {
         let caller = Caller {
             id: greeted.from,
             in_cluster: greeted.in_cluster,
+            is_remote: !is_local_connection(stream.peer_addr()?, stream.local_addr()?),
         };
         pump(&mut stream, self.input, &self.local, self.service.as_ref(), caller).await
     }

@@ -7,7 +7,7 @@ use cfgserver_test_support::client::Value;
 
 use crate::moment::{last, ms, within};
 use crate::node::Node;
-use crate::operate::design::region_of;
+use crate::operate::design::{DESIGNS, Design, region_of};
 use crate::operate::releases::Release;
 use crate::operate::run::{REPLICATED_MS, Run};
 
@@ -148,6 +148,11 @@ pub(super) fn hang_primary(run: &mut Run) {
     let address = run.take_away(group, member);
     run.fleet.groups[group].members[member].process.freeze();
     run.pass(hangs_ms);
+    // The defaults leave a busy primary alone for 30 s.
+    let has_defaults = |design: &Design| design.name == run.fleet.groups[group].name && !design.has_own_timings;
+    if run.is_alone() && DESIGNS.iter().any(has_defaults) && run.fleet.primary(group) != Some(member) {
+        run.violate(format!("{address} was replaced, although it was only busy"));
+    }
     if let Some(server) = run.fleet.server(address) {
         server.process.thaw();
     }

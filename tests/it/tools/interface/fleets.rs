@@ -592,7 +592,10 @@ fn the_checks_of_instances_and_the_protection_from_local_accounts_stay_compatibl
         return;
     };
     let _instances = session.pair("a", [EAST, WEST]);
-    session.run("new", &["maintenance resume", "group add shop-a {a1} --quorum 1 --json"]);
+    session.run(
+        "new",
+        &["maintenance resume", "group add shop-a {a1} --quorum 1 --json"],
+    );
     wait_for_replica(&session);
     session.run(
         "healthy",

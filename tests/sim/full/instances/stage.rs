@@ -248,6 +248,8 @@ impl Stage {
 
     /// The process, or a whole host, ends or begins.
     pub(super) fn turned(&mut self, who: Index) {
+        let without_power = self.fleet.servers.iter().filter(|server| !server.host_up);
+        network_faults::set_silent(without_power.map(|server| server.address.ip).collect());
         let (running, starts) = (self.fleet.servers[who].running, self.fleet.servers[who].starts);
         let gone = |wire: &Wire| wire.who == who && (!running || wire.starts != starts);
         let ended: Vec<u64> = self

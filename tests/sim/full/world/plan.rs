@@ -21,6 +21,7 @@ pub(super) fn of(settings: &Settings, seed: u64) -> Plan {
         let identity = if group.strict { "strict" } else { "open" };
         let options = [
             ("down-after-milliseconds", group.down_after_ms.to_string()),
+            ("busy-down-after-milliseconds", group.busy_down_after_ms.to_string()),
             ("failover-timeout", group.failover_timeout_ms.to_string()),
             ("parallel-syncs", group.parallel_syncs.to_string()),
             ("refused-after-milliseconds", group.refused_after_ms.to_string()),

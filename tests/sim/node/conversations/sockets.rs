@@ -281,6 +281,7 @@ fn order_name(order: &Order) -> &'static str {
         Order::Pause { .. } => "order: pause",
         Order::Unpause => "order: unpause",
         Order::CloseClients => "order: disconnect clients",
+        Order::BlockWrites { .. } => "order: block writes",
         Order::StepDown { .. } => "order: step down",
         Order::Yield { .. } => "order: fail over",
         Order::TakeBack => "order: take back",

@@ -380,6 +380,14 @@ impl ConstructedFleet {
         sighting.ping_sent_at = Some(sighting.ok_reply_at);
     }
 
+    /// The same, but its host acknowledges the probes.
+    pub(super) fn occupy_primary(&mut self, name: &str, ms: DurationMs) {
+        self.silence_primary(name, ms);
+        let group = self.group(name);
+        let sighting = self.seen.get_mut(&(group.id, group.primary)).unwrap();
+        sighting.busy_since = sighting.ping_sent_at;
+    }
+
     /// The host is drained for an hour.
     pub(super) fn drain(&mut self, host: &str) {
         let copies = |group: &Arc<Group>| (group.id, group.members.keys().copied().collect());

@@ -348,6 +348,21 @@ fn a_primary_that_does_not_reply_is_a_problem_before_it_counts_as_down() {
 }
 
 #[test]
+fn a_busy_primary_is_shown_with_the_time_that_it_has_left() {
+    let mut fleet = fleet();
+    fleet.set("orders-server001", Setting::DownAfterMs(5_000));
+    fleet.set("orders-server001", Setting::BusyDownAfterMs(30_000));
+    fleet.occupy_primary("orders-server001", 8_000);
+    let status = fleet.status();
+    assert_eq!(kinds(&status), ["primary-silent"]);
+    let text = &status.problems[0].text;
+    assert!(
+        text.contains("has been busy for 8 s") && text.contains("failover in about 22 s"),
+        "{text}"
+    );
+}
+
+#[test]
 fn a_full_disk_of_any_node_is_a_problem() {
     let mut fleet = fleet();
     (fleet.node.lacks_room, fleet.node.disk_free) = (true, Some(9 << 20));

@@ -8,6 +8,7 @@ use crate::detection::StallDetector;
 const RULES: DetectorRules = DetectorRules {
     recorded_role: Role::Primary,
     down_after_ms: 1_000,
+    busy_down_after_ms: 0,
     refused_after_ms: 0,
     reboot_down_after_ms: 0,
     min_interval_ms: 50,
@@ -80,7 +81,7 @@ fn the_verdict_falls_at_down_after_to_the_millisecond_and_keeps_its_moment() {
 #[test]
 fn loading_and_masterdown_count_like_pong() {
     let mut detector = asked(RULES);
-    detector.on_ping_reply(PingReply::Busy, at(900));
+    detector.on_ping_reply(PingReply::NotReady, at(900));
     detector.on_probe_sent(at(900));
     assert_eq!(detector.update_verdict(at(1_899)), None);
     assert_eq!(detector.ok_at(), Some(at(900)));
@@ -135,7 +136,7 @@ fn refused_connections_outweigh_a_refused_password() {
 fn an_acceptable_reply_makes_the_instance_up_again() {
     let mut detector = asked(RULES);
     detector.update_verdict(at(1_100));
-    detector.on_ping_reply(PingReply::Busy, at(1_300));
+    detector.on_ping_reply(PingReply::NotReady, at(1_300));
     assert_eq!(detector.update_verdict(at(1_300)), UP);
 }
 
@@ -280,7 +281,7 @@ fn refused_connections_make_an_instance_down_after_refused_after() {
     assert_eq!(detector.update_verdict(at(500)), down(500));
     assert_eq!(detector.cause(at(500)), Some(DownCause::Refused));
     assert_eq!(detector.refused_due(), None);
-    detector.on_ping_reply(PingReply::Busy, at(700));
+    detector.on_ping_reply(PingReply::NotReady, at(700));
     assert_eq!(detector.update_verdict(at(700)), UP);
 }
 
@@ -322,7 +323,7 @@ fn a_restarted_primary_that_only_loads_is_down_after_its_time() {
     assert_eq!(detector.on_info(&facts("a", "master"), at(100)), InfoChanges::default());
     assert!(detector.on_info(&facts("b", "master"), at(200)).rebooted);
     for ms in [900, 1_500, 2_100] {
-        detector.on_ping_reply(PingReply::Busy, at(ms));
+        detector.on_ping_reply(PingReply::NotReady, at(ms));
         assert_eq!(detector.update_verdict(at(ms)), None);
     }
     assert_eq!(detector.deadline(at(2_100)), Some(at(2_200)));
@@ -345,7 +346,7 @@ fn a_restart_does_not_count_for_replicas_or_when_it_is_off() {
         detector.on_info(&facts("a", "slave"), at(100));
         detector.on_info(&facts("b", "slave"), at(200));
         for ms in [900, 1_500, 2_100, 2_700] {
-            detector.on_ping_reply(PingReply::Busy, at(ms));
+            detector.on_ping_reply(PingReply::NotReady, at(ms));
             assert_eq!(detector.update_verdict(at(ms)), None);
         }
     }

@@ -142,16 +142,15 @@ fn outage_before(facts: &Facts<'_>, switch: &Switch) -> DurationMs {
     if !switch.automatic {
         return 0;
     }
-    let (switched_at, down_after_ms) = (
-        facts.instant_of(switch.at),
-        facts.group.config.effective_down_after_ms(),
-    );
+    let config = &facts.group.config;
+    let switched_at = facts.instant_of(switch.at);
     // A refused connection, or a crash that `cfgserver run` reports, ends the outage long before down-after.
     let served_at = facts.sighting(switch.from).and_then(|seen| seen.continuity.served_at);
     let silent_ms = served_at
         .filter(|at| *at <= switched_at)
         .map(|at| switched_at.since(at));
-    silent_ms.unwrap_or(down_after_ms).min(down_after_ms) + ROUNDING_MS
+    let silent_ms = silent_ms.unwrap_or(config.effective_down_after_ms());
+    silent_ms.min(config.effective_busy_down_after_ms()) + ROUNDING_MS
 }
 
 /// Returns the last moment at which the primary is known to have served.

@@ -1,51 +1,39 @@
 //! *Brake on flapping*: automatic switches of a group wait after repeated false alarms.
 //!
-//! A false alarm is a switch whose former primary came back as the same process. After two within
-//! an hour, further switches back off exponentially. The brake does not apply to a process that is
-//! known to be gone, to a primary that restarted empty, or to SENTINEL FAILOVER.
+//! A false alarm is a switch whose former primary came back as the same process. After two within an hour the brake is on, for a time
+//! that doubles with each further one. Meanwhile a primary is replaced only once it has been down for [`BRAKE_HOLD_MS`] without a break.
+//! The brake does not apply to a process that is known to be gone, to a primary that restarted empty, or to SENTINEL FAILOVER.
 
-use cfgserver_model::{DurationMs, Group, StaleReason, Switch, Timestamp};
+use cfgserver_model::{DurationMs, Group, Outage, StaleReason, Switch, Timestamp};
 
+/// The longest that a primary can be down before the brake lets it be replaced: Sentinel's default down-after.
+pub const BRAKE_HOLD_MS: DurationMs = 30_000;
 /// Switches older than this do not count.
 const WINDOW_MS: DurationMs = 3_600_000;
 /// Number of false alarms within the window that engages the brake.
 const FALSE_ALARMS: u32 = 2;
-/// First wait after the last switch; doubles with each further switch.
-const FIRST_WAIT_MS: DurationMs = 30_000;
-/// The longest wait.
-const WAIT_MS_MAX: DurationMs = 1_800_000;
-/// Most doublings; keeps the shift in range.
-const DOUBLINGS_MAX: u32 = 10;
+/// Most doublings of the time for which the brake is on. The next would exceed the window.
+const DOUBLINGS_MAX: u32 = 6;
 
-/// Returns until when the *brake on flapping* blocks the group's next automatic failover, if it
-/// does.
-pub fn braked_until(group: &Group, wall: Timestamp) -> Option<Timestamp> {
-    let (last, wait_ms) = wait(group, wall)?;
-    // A wall clock that jumped back must not block failovers for longer than the wait itself.
-    let from = last.at.min(wall);
-    let until = Timestamp(from.0.saturating_add(wait_ms));
-    (until > wall).then_some(until)
+/// Returns until when the *brake on flapping* blocks the group's next automatic failover, if it does. `now` is cluster time.
+pub fn braked_until(group: &Group, now: Timestamp) -> Option<Timestamp> {
+    let is_recent = |switch: &&Switch| now.0.saturating_sub(switch.at.0) < WINDOW_MS && is_false_alarm(group, switch);
+    let count = u32::try_from(group.switches.iter().filter(is_recent).count()).ok()?;
+    let doublings = count.checked_sub(FALSE_ALARMS)?.min(DOUBLINGS_MAX);
+    let last = group.switches.iter().rfind(is_recent)?;
+    let mut until = Timestamp(last.at.0.saturating_add(BRAKE_HOLD_MS << doublings));
+    if let Some(outage) = &group.outage {
+        until = until.min(Timestamp(down_since(group, outage).0.saturating_add(BRAKE_HOLD_MS)));
+    }
+    (until > now).then_some(until)
 }
 
-/// Returns how much longer the next automatic failover is blocked. `known_ms` is how long this
-/// leader has known the last switch, by a monotonic clock; it ends the wait if the wall clock was
-/// set back to before that switch.
-pub(crate) fn braked_for_ms(group: &Group, wall: Timestamp, known_ms: DurationMs) -> Option<DurationMs> {
-    let left_ms = braked_until(group, wall)?.0.saturating_sub(wall.0);
-    let (_, wait_ms) = wait(group, wall)?;
-    let held_ms = left_ms.min(wait_ms.saturating_sub(known_ms));
-    (held_ms > 0).then_some(held_ms)
-}
-
-/// Returns the last recent false alarm, and how long the next switch must wait after it.
-fn wait(group: &Group, wall: Timestamp) -> Option<(&Switch, DurationMs)> {
-    let recent = |switch: &&Switch| wall.0.saturating_sub(switch.at.0) < WINDOW_MS && is_false_alarm(group, switch);
-    let count = group.switches.iter().filter(recent).count();
-    let count = u32::try_from(count).unwrap_or(u32::MAX);
-    let last = group.switches.iter().rfind(recent)?;
-    let doublings = count.checked_sub(FALSE_ALARMS)?;
-    let wait_ms = (FIRST_WAIT_MS << doublings.min(DOUBLINGS_MAX)).min(WAIT_MS_MAX);
-    Some((last, wait_ms))
+/// Returns since when the primary has been down. A leader that has missed it for longer than the others says nothing about them.
+fn down_since(group: &Group, outage: &Outage) -> Timestamp {
+    let config = &group.config;
+    let silent_ms = outage.silent_ms.unwrap_or_default();
+    let silent_ms = silent_ms.clamp(config.effective_down_after_ms(), config.effective_busy_down_after_ms());
+    Timestamp(outage.since.0.saturating_sub(silent_ms))
 }
 
 /// Whether the process that an automatic switch replaced has been in sync or the primary since.
@@ -99,9 +87,9 @@ mod tests {
         assert_eq!(braked_until(&switched(&[], true), Timestamp(base)), None);
         assert_eq!(braked_until(&switched(&[base], true), Timestamp(base + 1)), None);
         let third = braked_until(&switched(&[base, base + 10], true), Timestamp(base + 20));
-        assert_eq!(third, Some(Timestamp(base + 10 + FIRST_WAIT_MS)));
+        assert_eq!(third, Some(Timestamp(base + 10 + BRAKE_HOLD_MS)));
         let fourth = braked_until(&switched(&[base, base + 10, base + 20], true), Timestamp(base + 30));
-        assert_eq!(fourth, Some(Timestamp(base + 20 + 2 * FIRST_WAIT_MS)));
+        assert_eq!(fourth, Some(Timestamp(base + 20 + 2 * BRAKE_HOLD_MS)));
     }
 
     #[test]
@@ -123,27 +111,20 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_that_went_back_does_not_lengthen_the_wait() {
-        let group = switched(&[10_000_000, 10_000_000], true);
-        assert_eq!(
-            braked_until(&group, Timestamp(5_000_000)),
-            Some(Timestamp(5_000_000 + FIRST_WAIT_MS))
-        );
-    }
-
-    /// The end of the wait must not move along with a wall clock that was set back.
-    #[test]
-    fn a_wall_clock_that_stays_behind_does_not_lengthen_the_wait() {
-        let group = switched(&[10_000_000, 10_000_000], true);
-        let behind = |known_ms| braked_for_ms(&group, Timestamp(5_000_000 + known_ms), known_ms);
-        assert_eq!(behind(0), Some(FIRST_WAIT_MS));
-        assert_eq!(behind(FIRST_WAIT_MS - 1), Some(1));
-        assert_eq!(behind(FIRST_WAIT_MS), None);
-        let new_leader = braked_for_ms(&group, Timestamp(10_000_000 + 20_000), 0);
-        assert_eq!(
-            new_leader,
-            Some(FIRST_WAIT_MS - 20_000),
-            "a new leader does not begin anew"
-        );
+    fn a_primary_that_has_been_down_for_30_s_is_not_held_back() {
+        let base = 10_000_000;
+        let mut group = switched(&[base; 8], true);
+        (group.config.down_after_ms, group.config.busy_down_after_ms) = (5_000, 30_000);
+        let agreed_at = Timestamp(base + 60_000);
+        assert!(braked_until(&group, agreed_at) > Some(Timestamp(base + 600_000)));
+        for (silent_ms, held_ms) in [(None, Some(25_000)), (Some(5_500), Some(24_500)), (Some(30_200), None)] {
+            group.outage = Some(Outage {
+                since: agreed_at,
+                votes: 2,
+                silent_ms,
+            });
+            let until = held_ms.map(|ms| Timestamp(agreed_at.0 + ms));
+            assert_eq!(braked_until(&group, agreed_at), until, "{silent_ms:?}");
+        }
     }
 }

@@ -78,6 +78,7 @@ pub fn is_order_still_valid(
         | Order::Disconnect
         | Order::Require { .. }
         | Order::CloseClients
+        | Order::BlockWrites { .. }
         | Order::SaveFence(_) => true,
     }
 }
@@ -192,6 +193,13 @@ pub(crate) fn broken_rule(
         }
         Order::CloseClients => (address == group.primary || member.quarantine.is_some())
             .then_some("only the clients of a former primary are disconnected"),
+        Order::BlockWrites { .. } => {
+            let is_candidate = promoting.is_some_and(|open| open.candidates().any(|(one, _)| one == address));
+            let is_primary = address == group.primary || is_primary_itself(group, run_id);
+            let is_master = info.is_some_and(|info| info.role == Role::Primary);
+            let is_allowed = is_master && !is_primary && !is_candidate && member.quarantine.is_none();
+            (!is_allowed).then_some("only a former primary that is still a master has its writes blocked")
+        }
         Order::Require { replicas } => {
             let is_candidate = |open: &Failover| open.candidates().any(|(candidate, _)| candidate == address);
             let is_allowed = group.durability.as_ref().is_some_and(|record| match promoting {

@@ -1,7 +1,6 @@
 //! Decides what happens when the primary is down, has ended or has become a replica. The first case that fits applies: those of
 //! [`before_selection`], and then those of [`with_selection`].
 
-use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, DurationMs, Group, Instant, RunId};
 
 use crate::planner::case::{Case, Decision};
@@ -107,12 +106,8 @@ fn held_ms(facts: &Facts<'_>) -> Option<DurationMs> {
     if facts.input.primary_is_gone() {
         return None;
     }
-    let known_at = if defects::is_on(Mutation::BrakeOfLeader) {
-        facts.state.took_over_at
-    } else {
-        facts.state.switch_known.map_or(facts.now, |(_, at)| at)
-    };
-    brake::braked_for_ms(facts.group, facts.input.times.log, facts.now.since(known_at))
+    let now = facts.input.times.log;
+    brake::braked_until(facts.group, now).map(|until| until.0 - now.0)
 }
 
 /// Returns until when a minority of Down votes must wait for a majority that may see the primary

@@ -2,14 +2,11 @@
 //! a different moment for each node. If a replica appears first, its primary is still voted Down
 //! although it served clients throughout, and a failover would lose their last writes.
 
-use cfgserver_model::{Address, DurationMs, Instant};
+use cfgserver_model::{Address, Instant};
 
+use crate::detection::SEEN_AGAIN_MS;
 use crate::planner::input::PlannerInput;
 use crate::planner::state::PlannerState;
-
-/// Time within which every node has observed an instance that became reachable: one failing
-/// connection attempt, the backoff, and a vote report. A shorter down-after shortens these.
-const SEEN_MS_MAX: DurationMs = 3_500;
 
 /// Returns until when a failover to this candidate waits for the primary, if the candidate became
 /// reachable during the outage and is still connected to it.
@@ -30,6 +27,7 @@ pub(crate) fn awaits_primary_until(
     let abort = input.group.outage.as_ref().and(input.group.abort.as_ref());
     let was_unfit = abort.is_some_and(|abort| abort.replicas.contains_key(&candidate));
     let since = came_back_at.max(was_unfit.then_some(memory.took_over_at))?;
-    let until = since.plus(input.group.config.down_after_ms.min(SEEN_MS_MAX));
+    // A short down-after makes the probes faster too.
+    let until = since.plus(input.group.config.down_after_ms.min(SEEN_AGAIN_MS));
     (info.primary_link_up && now < until).then_some(until)
 }

@@ -48,7 +48,7 @@ pub fn plan_manual_failover(
     now: Instant,
 ) -> Result<Vec<Action>, FailoverRefusal> {
     // Confirmed writes need a coordinated switchover: a plain one promotes after a second, even if writes are missing.
-    options.coordinated |= input.group.manages_minimum() && purpose(input, options) == SelectionPurpose::Planned;
+    options.coordinated |= input.group.manages_minimum() && purpose(input, options, now) == SelectionPurpose::Planned;
     if options.coordinated {
         check_primary(input, memory, now)?;
     }
@@ -120,17 +120,20 @@ pub fn plan_manual_failover(
         run_id,
         check: options
             .after_exit
-            .unwrap_or_else(|| confirmed_writes::check_for(&facts, purpose(input, options))),
+            .unwrap_or_else(|| confirmed_writes::check_for(&facts, purpose(input, options, now))),
         gap_ms: age::accepted_gap_ms(&facts, candidate),
     }));
     Ok(actions)
 }
 
-fn purpose(input: &PlannerInput<'_>, options: FailoverOptions) -> SelectionPurpose {
+fn purpose(input: &PlannerInput<'_>, options: FailoverOptions, now: Instant) -> SelectionPurpose {
     // Down votes below the quorum do not count as an outage: they do not speed up INFO polling, so the replicas' INFO
     // would be too old for a forced failover.
     let own = input.sightings.get(&input.group.primary);
-    let down = input.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
+    // Only automatic failovers give a busy primary more time than down-after.
+    let busy_since = own.and_then(|own| own.busy_since);
+    let is_overdue = busy_since.is_some_and(|since| now.since(since) >= input.group.config.effective_down_after_ms());
+    let down = input.outage_agreed() || is_overdue || own.is_some_and(|own| own.verdict.is_down());
     match down {
         _ if options.coordinated => SelectionPurpose::Coordinated,
         _ if options.allow_old_data && options.to.is_some() => SelectionPurpose::Override,
@@ -141,7 +144,7 @@ fn purpose(input: &PlannerInput<'_>, options: FailoverOptions) -> SelectionPurpo
 }
 
 fn candidate_for(facts: &Facts<'_>, options: FailoverOptions) -> Result<(Address, RunId), FailoverRefusal> {
-    let purpose = purpose(facts.input, options);
+    let purpose = purpose(facts.input, options, facts.now);
     let Some(to) = options.to else {
         let selection = choose(facts, purpose);
         let reasons = selection.reasons();

@@ -3,7 +3,9 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, DurationMs, GroupId, InstanceInfo, Instant, Revision, RunId};
+use cfgserver_model::{
+    Address, DurationMs, FailoverStage, GroupId, InstanceInfo, Instant, ReconfStep, Revision, RunId,
+};
 use cfgserver_state::{Command, SwitchProof};
 
 use crate::planner::case::{Case, Decision};
@@ -187,6 +189,14 @@ impl<'a> PlanBuilder<'a> {
     /// Whether an order to the instance is awaiting its reply, or is part of this plan.
     pub(crate) fn is_busy(&self, address: Address) -> bool {
         self.order_in_flight(address) || self.has_order_for(address)
+    }
+
+    /// Whether a failover or a repair has yet to send its order to an instance, or to act on the reply, which another order would replace.
+    pub(crate) fn is_being_repointed(&self, address: Address) -> bool {
+        match self.group.failover.as_ref().map(|failover| &failover.stage) {
+            Some(FailoverStage::Reconfigure { steps }) => steps.get(&address) == Some(&ReconfStep::Waiting),
+            _ => self.state.wrong_since.contains_key(&address),
+        }
     }
 
     /// Builds the order to replicate from `source`.

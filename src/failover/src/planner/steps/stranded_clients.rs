@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, DurationMs, Failover, FailoverStage, GroupMode, Instant, ReconfStep, Role, Switch};
+use cfgserver_model::{DurationMs, Failover, GroupMode, Instant, Role, Switch};
 
 use crate::planner::durations::{CLIENT_CONNECT_MS, LATE_NODE_MS, LONG_AGO_MS};
 use crate::planner::facts::group::Facts;
@@ -85,22 +85,14 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
             continue;
         };
         let info = &member.info;
-        // The clients of a master that is loading wait for it, and would write to it as soon as it has finished.
-        let is_loading_master = info.role == Role::Primary && info.loading;
-        if !is_loading_master && (info.role == Role::Primary || is_being_repointed(builder, address)) {
+        // An instance that loads its files cannot be demoted, and its clients would wait there until it has finished.
+        let is_starting = info.loading && (info.role == Role::Primary || member.record.was_restarted(info));
+        if !is_starting && (info.role == Role::Primary || builder.is_being_repointed(address)) {
             continue;
         }
-        let is_urgent = is_loading_master && disconnected_at.is_none();
+        let is_urgent = is_starting && disconnected_at.is_none();
         if is_urgent || disconnected_at < Some(round) && builder.is_due(round) {
             builder.order_with_backoff((address, &info.run_id), Order::CloseClients);
         }
-    }
-}
-
-/// Whether a failover or a repair has yet to send its order to an instance, or to act on the reply, which another order would replace.
-fn is_being_repointed(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    match builder.group.failover.as_ref().map(|failover| &failover.stage) {
-        Some(FailoverStage::Reconfigure { steps }) => steps.get(&address) == Some(&ReconfStep::Waiting),
-        _ => builder.state.wrong_since.contains_key(&address),
     }
 }

@@ -355,6 +355,24 @@ fn only_the_leader_kills_a_script_and_only_once() {
 }
 
 #[test]
+fn no_script_is_killed_before_busy_down_after() {
+    for port in [1, 2] {
+        let settings = [Setting::DownAfterMs(5_000), Setting::BusyDownAfterMs(30_000)];
+        let mut bench = Bench::new(port, group(&settings));
+        bench.leads = true;
+        bench.run(2_000, well(port));
+        let busy = |_: ConnectionSlot, request| match request {
+            Ping => Some(Reply::error("BUSY Redis is busy running a script.")),
+            request => well(port)(A, request),
+        };
+        bench.run(29_900, busy);
+        assert_eq!(bench.count(ScriptKill), 0, "port {port}");
+        bench.run(5_000, busy);
+        assert_eq!(bench.count(ScriptKill), 1, "port {port}");
+    }
+}
+
+#[test]
 fn sentinels_are_listed_when_there_are_some_and_an_instance_that_does_not_tell_is_not_asked_again() {
     let mut bench = bench(1);
     bench.run(15_000, |slot, request| match request {

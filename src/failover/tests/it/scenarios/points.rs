@@ -21,6 +21,7 @@ pub(super) fn order_point(order: &Order) -> &'static str {
         Order::Pause { .. } => "pause",
         Order::Unpause => "unpause",
         Order::CloseClients => "close-clients",
+        Order::BlockWrites { .. } => "block-writes",
         Order::StepDown { .. } => "step-down",
         Order::Yield { .. } => "yield",
         Order::TakeBack => "take-back",

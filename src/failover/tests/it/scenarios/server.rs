@@ -283,7 +283,7 @@ impl Server {
                 self.give_failover_up();
                 self.become_replica(*primary, now);
             }
-            Order::Pause { ms } => self.paused_until = now + ms,
+            Order::Pause { ms } | Order::BlockWrites { ms } => self.paused_until = now + ms,
             Order::Unpause => self.paused_until = 0,
             Order::CloseClients => {}
             Order::Require { replicas } => self.minimum = *replicas,

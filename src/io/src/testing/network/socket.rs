@@ -85,6 +85,11 @@ impl Socket {
         (self.peer.ip(), self.local.ip())
     }
 
+    pub(super) fn is_acknowledged(&self) -> bool {
+        let is_reachable = network_faults::is_open(self.way_back()) && !network_faults::is_silent(self.peer.ip());
+        is_reachable && !self.inner().holds(self.way())
+    }
+
     pub(super) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);

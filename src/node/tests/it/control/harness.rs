@@ -105,6 +105,10 @@ struct LocalVotes {
 }
 
 impl VoteTransport for LocalVotes {
+    fn last_isolation(&self) -> Option<cfgserver_model::Isolation> {
+        None
+    }
+
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>> {
         Box::pin(async move { Ok(self.api.votes(1, report)) })
     }

@@ -42,6 +42,10 @@ struct Leader {
 }
 
 impl VoteTransport for Leader {
+    fn last_isolation(&self) -> Option<cfgserver_model::Isolation> {
+        None
+    }
+
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>> {
         std::thread::sleep(std::mem::take(&mut *self.stall.lock().unwrap()));
         let ack = *self.ack.lock().unwrap();

@@ -91,6 +91,8 @@ pub(super) fn group() -> Group {
         wish: Some(Arc::new(super::planned::primary_wish())),
         unproven: false,
         durability: None,
+        failed_rewrites: BTreeMap::new(),
+        is_supervised: false,
         bridges: BTreeSet::from([v4(1)]),
         keeper: Some(v4(9)),
         given_up: BTreeMap::from([(v4(1), at)]),

@@ -43,16 +43,31 @@ fn initial_defaults_keep_their_bytes() {
     );
     let found = Command::Found {
         protected: true,
-        defaults: InitialDefaults::recommended(),
+        defaults: InitialDefaults::recommended().up_to_level(10),
         cluster: ClusterId("0011".into()),
         level: 10,
     };
     super::record(&mut book, "found", &super::values::normal(found));
     let header = StateHeader {
-        initial_defaults: InitialDefaults::recommended(),
+        initial_defaults: InitialDefaults::recommended().up_to_level(10),
         ..header()
     };
     super::record(&mut book, "header", &header);
+    book.close();
+}
+
+#[test]
+fn the_time_for_a_busy_primary_and_failed_rewrites_keep_their_bytes() {
+    let mut book = Book::new(
+        "rewrites.txt",
+        "A group with a time for a busy primary, and with records of CONFIG REWRITE: a format byte, then MessagePack.",
+    );
+    let mut group = cfgserver_model::testing::group();
+    let error = "ERR Rewriting config file: Permission denied".into();
+    group.config.busy_down_after_ms = 30_000;
+    group.failed_rewrites.insert(run_id('a'), error);
+    group.is_supervised = true;
+    super::record(&mut book, "group", &group);
     book.close();
 }
 

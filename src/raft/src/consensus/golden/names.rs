@@ -34,6 +34,8 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::Name { .. } => "name",
         Command::Prove { .. } => "prove",
         Command::Durability { .. } => "durability",
+        Command::Rewritten { .. } => "rewritten",
+        Command::Supervised { .. } => "supervised",
         Command::Stand { .. } => "stand",
         Command::CountOnce { .. } => "count once",
         Command::Readdress { .. } => "readdress",

@@ -375,6 +375,16 @@ pub(super) fn commands() -> Vec<Command> {
             on,
             record: Box::new(super::groups::durability()),
         },
+        Command::Set {
+            name: name("orders"),
+            settings: vec![Setting::BusyDownAfterMs(30_000)],
+        },
+        Command::Rewritten {
+            group,
+            process: run_id('a'),
+            error: Some("ERR Rewriting config file: Permission denied".into()),
+        },
+        Command::Supervised { group },
     ]);
     commands
 }

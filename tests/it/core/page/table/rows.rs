@@ -258,6 +258,27 @@ pub(super) const INCIDENTS: &[Incident] = &[
         remedy: |scene| set_as_admin(scene, "maxclients", "1000"),
     },
     Incident {
+        name: "switchover to a replica that cannot save its role",
+        start: |lab| Some(Scene::start(lab, 1, &[])),
+        accident: |scene| {
+            // Redis cannot replace a directory with its new file.
+            let file = scene.replica().folder().join("redis.conf");
+            fs::rename(&file, file.with_extension("kept")).unwrap();
+            fs::create_dir(file).unwrap();
+            scene.must(&["switchover", GROUP]);
+        },
+        kind: "unsaved-role",
+        words: &["cannot rewrite its configuration file", "group add --check-rewrite"],
+        on_page: "cannot rewrite its configuration file",
+        remedy: |scene| {
+            let file = scene.replica().folder().join("redis.conf");
+            fs::remove_dir(&file).unwrap();
+            fs::rename(file.with_extension("kept"), file).unwrap();
+            let address = scene.replica().address().to_string();
+            scene.must(&["group", "add", "--check-rewrite", GROUP, &address]);
+        },
+    },
+    Incident {
         name: "replica with too little memory",
         start: |lab| Some(Scene::start(lab, 1, &[])),
         accident: |scene| set(scene.replica(), "maxmemory", "500kb"),

@@ -10,8 +10,10 @@ use super::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
-    /// Connections stay open, and requests wait.
+    /// Connections stay open, and the kernel acknowledges requests, which then wait.
     Hung,
+    /// Nothing arrives.
+    HostLost,
     /// Every request is rejected with `-BUSY`.
     Script,
     /// Connections are closed and refused.
@@ -24,12 +26,24 @@ struct Scene {
     port: usize,
     open: [bool; 2],
     unanswered: Vec<(ConnectionSlot, ProbeRequest)>,
+    /// When each connection's last request was acknowledged; `None` if it was not.
+    acknowledged_at: [Option<Instant>; 2],
 }
 
 impl Scene {
     /// Starts with an instance that has been healthy for `healthy_ms`.
     fn new(port: usize, level: ProbeLevel, down_after_ms: DurationMs, healthy_ms: DurationMs) -> Self {
-        let mut bench = Bench::new(port, group(&[Setting::DownAfterMs(down_after_ms)]));
+        Self::with_settings(port, level, &[Setting::DownAfterMs(down_after_ms)], healthy_ms)
+    }
+
+    /// The same with the timings of `cfgserver init`.
+    fn of_init(port: usize, level: ProbeLevel, healthy_ms: DurationMs) -> Self {
+        let settings = [Setting::DownAfterMs(5_000), Setting::BusyDownAfterMs(30_000)];
+        Self::with_settings(port, level, &settings, healthy_ms)
+    }
+
+    fn with_settings(port: usize, level: ProbeLevel, settings: &[Setting], healthy_ms: DurationMs) -> Self {
+        let mut bench = Bench::new(port, group(settings));
         bench.follow(|context| (context.levels.primary, context.levels.replicas) = (level, level));
         bench.run(healthy_ms, well(port));
         Self {
@@ -37,6 +51,7 @@ impl Scene {
             port,
             open: [true, false],
             unanswered: Vec::new(),
+            acknowledged_at: [None; 2],
         }
     }
 
@@ -60,7 +75,7 @@ impl Scene {
             return;
         }
         match outage {
-            Some(Outage::Hung) => {}
+            Some(Outage::Hung | Outage::HostLost) => {}
             Some(Outage::Killed) => {
                 for slot in [A, B] {
                     if self.open[slot as usize] {
@@ -76,13 +91,22 @@ impl Scene {
                 ProbeAction::Connect { slot, .. } if outage == Some(Outage::Killed) => {
                     self.end(slot, ConnectionFailureKind::Refused);
                 }
+                ProbeAction::Connect { .. } if outage == Some(Outage::HostLost) => {}
                 ProbeAction::Connect { slot, .. } => {
                     self.close(slot);
                     self.open[slot as usize] = true;
                     self.bench.handle(ProbeEvent::Connected(slot));
                 }
                 ProbeAction::Close(slot) => self.close(slot),
-                ProbeAction::Send(slot, request) if self.open[slot as usize] => self.unanswered.push((slot, request)),
+                ProbeAction::Send(slot, request) if self.open[slot as usize] => {
+                    self.unanswered.push((slot, request));
+                    self.acknowledged_at[slot as usize] = (outage != Some(Outage::HostLost)).then_some(now.plus(1));
+                }
+                ProbeAction::CheckAcknowledged(slot) => {
+                    if let Some(at) = self.acknowledged_at[slot as usize].filter(|at| *at <= now) {
+                        self.bench.handle(ProbeEvent::Acknowledged(slot, at));
+                    }
+                }
                 _ => {}
             }
         }
@@ -111,7 +135,7 @@ impl Scene {
 }
 
 fn outages() -> impl Strategy<Value = Outage> {
-    select(vec![Outage::Hung, Outage::Script, Outage::Killed])
+    select(vec![Outage::Hung, Outage::HostLost, Outage::Script, Outage::Killed])
 }
 
 proptest! {
@@ -150,4 +174,54 @@ proptest! {
         let percent = if outage == Outage::Killed { 100 } else { hung_percent };
         prop_assert!((down_after_ms..=down_after_ms * percent / 100 + 1).contains(&down_ms), "{down_ms} ms");
     }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(48)
+    })]
+
+    #[test]
+    fn a_busy_primary_is_down_after_its_own_time_and_no_sooner(
+        level in select(vec![ProbeLevel::Calm, ProbeLevel::Sparse]),
+        healthy_ms in 1_000..4_000_u64,
+        outage in select(vec![Outage::Hung, Outage::Script]),
+        paused_at in 0..25_000_u64,
+        pause_ms in prop_oneof![Just(0), 0..550_u64, 0..8_000_u64],
+    ) {
+        let mut scene = Scene::of_init(1, level, healthy_ms);
+        let down_ms = scene.down_at(outage, u64::MAX, &(paused_at..paused_at + pause_ms), 60_000).unwrap();
+        prop_assert!((30_000..=31_001 + pause_ms).contains(&down_ms), "{down_ms} ms");
+    }
+
+    #[test]
+    fn a_lost_host_is_down_after_down_after_however_long_its_primary_was_busy(
+        healthy_ms in 1_000..4_000_u64,
+        busy_ms in prop_oneof![Just(0), 2_000..20_000_u64],
+    ) {
+        let mut scene = Scene::of_init(1, ProbeLevel::Calm, healthy_ms);
+        prop_assert_eq!(scene.down_at(Outage::Hung, u64::MAX, &(0..0), busy_ms), None);
+        let down_ms = scene.down_at(Outage::HostLost, u64::MAX, &(0..0), 60_000).unwrap();
+        // The last acknowledgement may be one PING interval old.
+        let earliest_ms = if busy_ms == 0 { 5_000 } else { 4_500 };
+        prop_assert!((earliest_ms..=5_501).contains(&down_ms), "{down_ms} ms");
+    }
+}
+
+#[test]
+fn a_primary_that_is_busy_again_and_again_stays_up() {
+    for outage in [Outage::Hung, Outage::Script] {
+        let mut scene = Scene::of_init(1, ProbeLevel::Calm, 2_000);
+        for _ in 0..3 {
+            assert_eq!(scene.down_at(outage, 29_000, &(0..0), 30_000), None, "{outage:?}");
+        }
+    }
+}
+
+#[test]
+fn a_busy_replica_gets_no_extra_time() {
+    let mut scene = Scene::of_init(2, ProbeLevel::Calm, 2_000);
+    assert!(scene.down_at(Outage::Hung, u64::MAX, &(0..0), 6_100).is_some());
 }
