@@ -45,6 +45,7 @@ pub use explain::{VerdictsByNode, explain};
 pub use facts::diverged_writes::{DivergedWrites, diverged_writes, effective_fork, is_passed_on, surplus_report};
 use facts::group::Facts;
 pub use facts::history::in_sync;
+pub use facts::identity::was_primary;
 pub use facts::missing_keys::{missing_keys, missing_keys_by_history};
 pub use facts::promotion_risk::{PromotionRisk, ends_protection, promotion_risk};
 pub use facts::release::{needs_upgrade, rdb_incompatibility, stranded_replica};

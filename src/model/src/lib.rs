@@ -100,7 +100,7 @@ pub use instance::start::{StartReport, StartRole};
 pub use instance::storage::{AofState, DataDir, InstanceFiles, LoadedKeys};
 pub use instance::users::InstanceUsers;
 pub use instance::write_refusal::WriteRefusal;
-pub use net::address::{Address, AddressError};
+pub use net::address::{Address, AddressError, means_own_host};
 pub use net::certificate_expiry::CertificateExpiry;
 pub use net::endpoint::{AnnounceMode, Endpoint};
 pub use net::host_name::{Host, HostName, HostNameError};

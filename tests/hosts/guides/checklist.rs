@@ -43,7 +43,8 @@ pub(crate) fn follow() {
     assert!(typed.len() < COMMANDS_MAX, "init is one more");
     let [add, switchover, status] = typed;
     is_refused(&nodes[0], "cfgserver group add local 127.0.0.1:6379", "several hosts");
-    nodes[0].types("redis-cli -p 26379 SENTINEL MONITOR local 127.0.0.1 6379 2");
+    is_refused(&nodes[0], "cfgserver group add local 0.0.0.0:6379", "several hosts");
+    nodes[0].types("echo sentinel monitor local 127.0.0.1 6379 2 > local.conf && cfgserver import local.conf --apply");
     nodes[1].until("cfgserver status --json || true", "loopback-address");
     nodes[0].types("cfgserver group remove local --yes");
     let said = nodes[0].types(&add);

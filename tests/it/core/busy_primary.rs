@@ -68,7 +68,7 @@ fn status_shows_a_busy_primary_which_failover_replaces_and_switchover_does_not()
 
     for arguments in [&["switchover", "alpha"][..], &["switchover", "alpha", "--yes"]] {
         let (code, said) = run(node, arguments);
-        assert!(code == 1 && said.contains("cfgserver failover alpha"), "{code}: {said}");
+        assert!(code == 1 && said.contains("cfgserver failover"), "{code}: {said}");
         assert_eq!(node.primary_of("alpha"), group.members[0].port);
     }
 

@@ -203,18 +203,19 @@ impl Simulation {
             4 => format!("SENTINEL RESET {name}"),
             5 => format!(
                 "SENTINEL SET {name} down-after-milliseconds {}",
-                self.core
-                    .chance
-                    .pick(&["500", "1000", "3000", "1000 busy-down-after-milliseconds 4000"])
+                self.core.chance.pick(&[500, 1_000, 3_000])
             ),
             6 => format!("SENTINEL SET {name} parallel-syncs {}", self.core.chance.pick(&[1, 2])),
             7 => format!("SENTINEL SET {name} quorum {number}"),
             8 => format!("CFG LEADER TRANSFER {number}"),
             9 => format!("SENTINEL REMOVE {name}"),
-            10 => format!(
-                "SENTINEL SET {name} refused-after-milliseconds {}",
-                self.core.chance.pick(&[0, 100, 1_000])
-            ),
+            10 => {
+                let ms = *self.core.chance.pick(&[0, 100, 1_000]);
+                format!(
+                    "SENTINEL SET {name} refused-after-milliseconds {ms} busy-down-after-milliseconds {}",
+                    8 * ms
+                )
+            }
             11 => format!(
                 "SENTINEL SET {name} failover-timeout {}{}{}",
                 *self.core.chance.pick(&[3_000, 10_000, 60_000]),

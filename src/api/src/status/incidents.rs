@@ -7,7 +7,7 @@ use cfgserver_failover::planner::{PromotionRisk, promotion_risk};
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::text::{count_with_verb, format_duration, shell};
 use cfgserver_model::{
-    Address, Group, GroupMode, GroupName, InstanceInfo, SetupFault, Sighting, Verdict, WriteRefusal,
+    Address, Group, GroupMode, GroupName, InstanceInfo, SetupFault, Sighting, Verdict, WriteRefusal, means_own_host,
 };
 use cfgserver_state::sentinel::missing_users;
 
@@ -187,10 +187,19 @@ impl<'a> Incident<'a> {
             add(IncidentKind::UnsavedRole, Some(address), text);
         }
         for address in loopback_members(sources, group) {
+            let remedy = if address == group.primary {
+                format!(
+                    "Run cfgserver group remove {0}, and then cfgserver group add {0} with an address that all hosts reach",
+                    shell::operand(name)
+                )
+            } else {
+                format!(
+                    "Give it a replicaof, or a replica-announce-ip, that all hosts reach, and then send SENTINEL RESET {}",
+                    shell::word(name)
+                )
+            };
             let text = format!(
-                "of {name} is known by a loopback address, which means another instance on each host. Run cfgserver group remove {0}, and \
-                 then cfgserver group add {0} with an address of its primary that all hosts reach",
-                shell::operand(name)
+                "of {name} is known by a loopback address, which means another instance on each host. {remedy}"
             );
             add(IncidentKind::LoopbackAddress, Some(address), text);
         }
@@ -205,7 +214,7 @@ impl<'a> Incident<'a> {
 
 /// Returns the members with a loopback address, if the nodes are on several hosts.
 fn loopback_members(sources: &StatusInput<'_>, group: &Group) -> impl Iterator<Item = Address> {
-    let on_loopback = |address: &Address| address.ip.is_loopback() && sources.node.has_remote_peer();
+    let on_loopback = |address: &Address| means_own_host(address.ip) && sources.node.has_remote_peer();
     group.members.keys().copied().filter(on_loopback)
 }
 

@@ -65,7 +65,7 @@ pub struct FailoverOptions {
     /// Dry run: show what would happen
     #[arg(long, visible_alias = "dry-run")]
     check: bool,
-    /// Skip the confirmation prompt, even if writes may be lost
+    /// Skip the confirmation prompt for a primary that cannot hand over, and whose last writes may be lost
     #[arg(short, long)]
     yes: bool,
     /// Print the result as JSON
@@ -206,13 +206,33 @@ impl Failover<'_> {
         }
         match outcome? {
             Outcome::NeedsForce(why) => self.force(group, &why).await,
+            outcome @ Outcome::Switched { .. } if self.was_failed_over(group).await => {
+                let why = format!(
+                    "{} did not hand over. The nodes have replaced it as down, and its last writes may be lost",
+                    group.condition.primary
+                );
+                if self.verb == Verb::Switchover {
+                    return Ok(self.finish(group, Outcome::Failed(why), true));
+                }
+                self.tell(&format!("{why}."));
+                Ok(self.finish(group, outcome, true))
+            }
             outcome => Ok(self.finish(group, outcome, false)),
         }
     }
 
+    /// Whether an automatic failover has overtaken the switchover.
+    async fn was_failed_over(&self, before: &GroupStatus) -> bool {
+        let last = read_status(self.nodes, &before.name)
+            .await
+            .ok()
+            .and_then(|now| now.last_switch);
+        last.is_some_and(|switch| switch.automatic && switch.from == before.condition.primary)
+    }
+
     /// Replaces a primary that cannot hand over, for the reason `why`.
     async fn force(&self, group: &GroupStatus, why: &str) -> anyhow::Result<u8> {
-        self.check_may_force(group, why)?;
+        self.check_may_force(group, why).await?;
         let (options, target) = (self.options, self.target(group));
         let risk = loss(group, target) + &overwritten(group, target.filter(|_| options.allow_old_data));
         self.tell(&format!("{}: {why}.\n{risk}", change(group, target)));
@@ -237,7 +257,7 @@ impl Failover<'_> {
         }
         // The nodes may have failed over meanwhile, and their new primary must not be replaced too.
         if now.condition.primary == group.condition.primary {
-            self.check_may_force(&now, "it responds again")?;
+            self.check_may_force(&now, "it responds again").await?;
             let old_data = options.allow_old_data.then_some("ALLOW-OLD-DATA");
             let sent = send_command(self.operator, self.nodes, &self.request(group, old_data)).await;
             // If the nodes have just begun the same failover, its end is the answer.
@@ -259,11 +279,15 @@ impl Failover<'_> {
     }
 
     /// Refuses a switchover whose primary counts as up, and cannot hand over for the reason `why`.
-    fn check_may_force(&self, group: &GroupStatus, why: &str) -> Result<(), CommandRefused> {
-        let is_down = |row: &InstanceRow| row.is_primary && row.state == InstanceState::Down;
-        if self.verb == Verb::Failover || group.instances.iter().any(is_down) {
+    async fn check_may_force(&self, group: &GroupStatus, why: &str) -> anyhow::Result<()> {
+        if self.verb == Verb::Failover || is_agreed_down(self.nodes, &group.name).await? {
             return Ok(());
         }
+        let why = if self.options.allow_old_data {
+            "--allow-old-data skips the handover"
+        } else {
+            why
+        };
         let mut flags = Vec::new();
         if let Some(to) = &self.to {
             flags.push(shell::option("--to", to).to_string());
@@ -276,7 +300,7 @@ impl Failover<'_> {
         } else {
             shell::operand_with(&group.name, &flags.join(" ")).to_string()
         };
-        Err(CommandRefused(format!(
+        bail!(CommandRefused(format!(
             "{} cannot hand over, and remains the primary of {}: {why}. To replace it anyway, which may lose writes: cfgserver failover \
              {arguments}",
             group.condition.primary, group.name
@@ -348,6 +372,16 @@ impl Failover<'_> {
         }
         EXIT_OK
     }
+}
+
+/// Whether a quorum sees the primary down. The node that answers may be the only one that cannot reach it.
+async fn is_agreed_down(nodes: &ClusterClient, name: &str) -> anyhow::Result<bool> {
+    let entry = nodes
+        .query(&["SENTINEL", "MASTER", name])
+        .await?
+        .map_err(CommandRefused)?;
+    let flags = Fields::parse(&entry)?.get("flags").unwrap_or_default();
+    Ok(flags.split(',').any(|flag| flag == "o_down"))
 }
 
 /// Returns the instances that `HOST[:PORT]` may stand for.

@@ -15,7 +15,7 @@ use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{self, BUSY_DOWN_AFTER, DOWN_AFTER, REFUSED_AFTER, SettingValueKind, TABLE};
 use cfgserver_model::text::{count, format_duration, shell};
-use cfgserver_model::{DurationMs, GroupName, HostPort, SetupFault, parse_duration};
+use cfgserver_model::{DurationMs, GroupName, HostPort, SetupFault, means_own_host, parse_duration};
 use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME};
 use clap::Args;
 use serde_json::json;
@@ -426,8 +426,11 @@ async fn refuse_loopback(nodes: &ClusterClient, name: &str, primary: &HostPort) 
 
 /// Debian resolves a host's own name to a loopback address, which matters if a node runs on this host too.
 async fn is_loopback_for_a_node(nodes: &ClusterClient, primary: &HostPort) -> anyhow::Result<bool> {
-    if primary.is_loopback() || primary.ip().is_some() {
-        return Ok(primary.is_loopback());
+    if let Some(ip) = primary.ip() {
+        return Ok(means_own_host(ip));
+    }
+    if primary.is_loopback() {
+        return Ok(true);
     }
     if !resolve_host(&primary.host)
         .await

@@ -299,8 +299,10 @@ impl FailureDetector {
                 self.silence = None;
             }
             PingReply::Busy => self.on_sign_of_life(now),
+            // Clients that wait for a busy instance can fill `maxclients`.
+            PingReply::Locked => {}
             // An instance that replies with another error is broken, not busy.
-            PingReply::Locked | PingReply::Unacceptable => {
+            PingReply::Unacceptable => {
                 if let Some(silence) = &mut self.silence {
                     silence.alive_at = None;
                 }
@@ -308,10 +310,9 @@ impl FailureDetector {
         }
     }
 
-    /// Records that the instance replied `BUSY`, or that its host acknowledged a probe, at that time. Only an acceptable reply ends a
-    /// Down verdict.
+    /// Records that the instance replied `BUSY`, or that its host acknowledged a probe, at that time.
     pub fn on_sign_of_life(&mut self, at: Instant) {
-        if self.seeks_signs_of_life()
+        if self.seeks_signs_of_life(at)
             && let Some(silence) = &mut self.silence
             && at > silence.alive_at.unwrap_or(silence.from)
         {
@@ -320,16 +321,17 @@ impl FailureDetector {
         }
     }
 
-    /// Whether a sign of life would postpone the verdict.
-    pub fn seeks_signs_of_life(&self) -> bool {
-        self.rules.tolerates_busy() && !self.verdict.is_down() && !defects::is_on(Mutation::BusyIsDown)
+    /// Whether a sign of life would postpone a Down verdict, or end one that an outage of the network has caused.
+    pub fn seeks_signs_of_life(&self, now: Instant) -> bool {
+        let has_time = |silence: Silence| now.since(silence.from) < self.rules.busy_down_after_ms;
+        self.rules.tolerates_busy() && self.silence.is_some_and(has_time) && !defects::is_on(Mutation::BusyIsDown)
     }
 
     /// Returns since when a primary has not replied, if it is not Down and still shows signs of life.
     pub fn busy_since(&self, now: Instant) -> Option<Instant> {
         let silence = self.silence?;
         let is_recent = now.since(silence.alive_at?) < self.rules.down_after_ms / 2;
-        (is_recent && self.seeks_signs_of_life()).then_some(silence.from)
+        (is_recent && self.rules.tolerates_busy() && !self.verdict.is_down()).then_some(silence.from)
     }
 
     /// Whether the instance is Down, and has had all the time that a busy one gets.

@@ -19,6 +19,7 @@ use crate::planner::facts::group::Facts;
 use crate::planner::facts::sync_source::has_the_only_keys;
 use crate::planner::input::PlannerInput;
 use crate::planner::rules::blockers::{FailoverBlocker, failover_blocker};
+use crate::planner::rules::brake::BRAKE_HOLD_MS;
 use crate::planner::rules::ended_primary;
 use crate::planner::rules::purpose::SelectionPurpose;
 use crate::planner::rules::returning_link::awaits_primary_until;
@@ -122,6 +123,13 @@ fn state(input: &PlannerInput<'_>) -> String {
         None if input.primary_is_vacant() => format!("the primary {}", vacancy(input)),
         None if input.any_node_sees_down() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
         None if group.failover.is_some() => "a failover is in progress".to_owned(),
+        None if input
+            .sightings
+            .get(&group.primary)
+            .is_some_and(|seen| seen.busy_since.is_some()) =>
+        {
+            "the primary is busy".to_owned()
+        }
         None => unknown_to_node(input).unwrap_or_else(|| "no failure seen".to_owned()),
     }
 }
@@ -208,6 +216,11 @@ fn next_attempt(input: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
             None => format!("after cfgserver group resume {}", shell::operand(&group.name)),
         },
         Some(FailoverBlocker::NoReplica) => "when the group has a replica".to_owned(),
+        Some(held @ FailoverBlocker::Braked(_)) if group.outage.is_none() => format!(
+            "when the primary has been down for {}; the backoff ends in {}",
+            span(BRAKE_HOLD_MS),
+            left(&held).unwrap_or_default()
+        ),
         Some(held @ FailoverBlocker::Braked(_)) => {
             format!("not for another {}", left(&held).unwrap_or_default())
         }

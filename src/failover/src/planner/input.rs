@@ -50,11 +50,17 @@ impl PlannerInput<'_> {
         self.fleet.taken_over_by(primary, self.times.log).is_some()
     }
 
-    /// Returns the time since this node's last sign of life from the primary, if it is down or its process has ended.
+    /// Returns the time since this node's last sign of life from the primary, if it is overdue or its process has ended.
     pub(crate) fn silent_ms(&self, now: Instant) -> Option<DurationMs> {
         let seen = self.sightings.get(&self.group.primary)?;
         let served_at = seen.continuity.served_at.filter(|_| self.primary_is_vacant());
-        let last_sign = seen.last_alive_at().or(served_at)?;
+        // The other nodes may give up on a busy primary a moment before this one.
+        let is_overdue =
+            seen.verdict == Verdict::Up && now.since(seen.ok_reply_at) >= self.group.config.effective_down_after_ms();
+        let last_sign = seen
+            .last_alive_at()
+            .or(served_at)
+            .or(is_overdue.then_some(seen.ok_reply_at))?;
         Some(now.since(last_sign))
     }
 

@@ -79,7 +79,7 @@ pub struct PlannerState {
     pub(crate) switch_known: Option<(Revision, Instant)>,
     /// Set while clients may still be connected to a former primary.
     pub(crate) stranded_clients: Option<Box<StrandedClients>>,
-    /// The former primaries whose writes this leader blocks, and when it last sent that order.
+    /// The former primaries whose writes this leader blocks, and when that order was last sent or answered.
     pub(crate) writes_blocked_at: BTreeMap<Address, Instant>,
     pub(crate) lookups: BTreeMap<(Host, u16), HostLookup>,
     /// When leadership was last offered to another node.
@@ -371,6 +371,8 @@ impl PlannerState {
                     attempt.promote_sent = attempt.sent_before;
                 }
             }
+            // Counting from the reply leaves room for other orders to an instance that answers slowly.
+            (Order::BlockWrites { .. }, _) if result.is_ok() => _ = self.writes_blocked_at.insert(address, now),
             // Forget the pause even if the order failed: it expires automatically.
             (Order::Unpause, _) => {
                 self.paused = self.paused.take().filter(of_another);

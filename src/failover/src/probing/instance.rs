@@ -252,6 +252,10 @@ impl InstanceProbe {
         }
         self.info_asked_at = turn.now;
         self.info_at = self.info_due(turn);
+        // After a blip of the network, the handshake gets through before the first connection retransmits.
+        if slot != self.main && self.detector.seeks_signs_of_life(turn.now) {
+            self.acknowledged(slot, turn.now);
+        }
     }
 
     /// Handles a failed or closed connection. One that closes after it has replied proves nothing,
@@ -322,7 +326,8 @@ impl InstanceProbe {
         self.detector.on_sign_of_life(at);
         if slot != self.main {
             // Keep a connection that works: each new one takes a place in the busy instance's backlog from its clients.
-            self.second_at = self.second_at.max(at.plus(SECOND_RENEW_MS));
+            let keep_ms = SECOND_RENEW_MS.max(self.detector.rules().down_after_ms / 2);
+            self.second_at = self.second_at.max(at.plus(keep_ms));
         }
     }
 
@@ -431,7 +436,7 @@ impl InstanceProbe {
         };
         if open.ping_sent_at.is_none() {
             self.send(slot, ProbeRequest::Ping, turn);
-        } else if self.detector.seeks_signs_of_life() {
+        } else if self.detector.seeks_signs_of_life(turn.now) {
             turn.actions.push(ProbeAction::CheckAcknowledged(slot));
             self.send(slot, ProbeRequest::KeepAlive, turn);
         }

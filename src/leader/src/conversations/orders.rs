@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cfgserver_failover::planner::{
-    ConfigFile, Order, OrderCheckInput, OrderFailure, OrderLinkError, is_order_still_valid,
+    ConfigFile, Order, OrderCheckInput, OrderFailure, OrderLinkError, is_order_still_valid, was_primary,
 };
 use cfgserver_model::replies::{LinkError, OrderError, count_config_rewrites, setting_value};
 use cfgserver_model::resp::request;
@@ -27,6 +27,8 @@ use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, Connection
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Timeout for INFO on an open connection.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// Replaces all timeouts for a former primary that is loading, and may answer only every few seconds.
+const LOADING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a job, and its connection.
 pub struct JobDone {
@@ -55,6 +57,20 @@ impl JobDone {
     }
 }
 
+/// Returns the timeout for a request that usually has `usual`. A former primary must get its orders before its load ends.
+fn timeout_for(context: &dyn LeaderContext, id: ConnectionId, usual: Duration) -> Duration {
+    let is_former = |group: &Arc<Group>| group.primary != id.address && was_primary(group, id.address);
+    let is_loading =
+        |seen: &Sighting| !seen.verdict.is_down() && seen.last_info.as_ref().is_some_and(|info| info.loading);
+    if context.state().group(id.group).is_some_and(is_former)
+        && context.seen(id.group).get(&id.address).is_some_and(is_loading)
+    {
+        LOADING_TIMEOUT
+    } else {
+        usual
+    }
+}
+
 /// Opens an order connection. With `may_borrow` (for failover orders), borrows the probe's
 /// connection if the instance is at `maxclients` or this node is out of file descriptors.
 pub async fn open_for_orders(
@@ -65,7 +81,8 @@ pub async fn open_for_orders(
     may_borrow: bool,
 ) -> JobDone {
     let login = InstanceConnectInfo::new(id.address, &group.config);
-    let mut opened = context.links().open(login.clone(), term, OPEN_TIMEOUT).await;
+    let timeout = timeout_for(context, id, OPEN_TIMEOUT);
+    let mut opened = context.links().open(login.clone(), term, timeout).await;
     let not_let_in = matches!(opened, Err(OrderError::Full | OrderError::Link(LinkError::OwnWant(_))));
     if may_borrow && not_let_in {
         opened = context.links().borrow(login, term, OPEN_TIMEOUT).await;
@@ -112,7 +129,7 @@ async fn read(
     let is_polled =
         |group: &Arc<Group>| group.manages_minimum() && !group.failover.as_ref().is_some_and(Failover::is_undecided);
     if !context.state().group(id.group).is_some_and(is_polled) {
-        return connection.refresh(READ_TIMEOUT).await;
+        return connection.refresh(timeout_for(context, id, READ_TIMEOUT)).await;
     }
     let [replicas, max_lag] = WriteMinimum::NAMES.map(|name| request(["CONFIG", "GET", name]));
     let asked = [
@@ -172,7 +189,10 @@ async fn give(
                 (run_id, &order),
             )
         },
-        timeout: Fence::ORDER_TIMEOUT,
+        timeout: match order {
+            Order::BlockWrites { .. } | Order::CloseClients => timeout_for(context, id, Fence::ORDER_TIMEOUT),
+            _ => Fence::ORDER_TIMEOUT,
+        },
     };
     let sent = send_order(fence, term, (group, id.address), connection, &order).await;
     let info = sent.map_err(|error| order_fault(&error))?;

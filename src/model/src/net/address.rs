@@ -28,6 +28,12 @@ pub struct Address {
 #[error("not an address: expected IP and port")]
 pub struct AddressError;
 
+/// Whether an IP address means the caller's own host, wherever that is. Linux takes 0.0.0.0 for a loopback address too.
+pub fn means_own_host(ip: IpAddr) -> bool {
+    let ip = ip.to_canonical();
+    ip.is_loopback() || ip.is_unspecified()
+}
+
 impl Address {
     /// Sorts below every real address. Used as the lower bound of range queries over a group's
     /// instances.

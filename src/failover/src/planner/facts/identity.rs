@@ -221,7 +221,7 @@ pub(crate) fn is_source_of(group: &Group, elsewhere: &dyn FleetLookup, address: 
 }
 
 /// Whether the address was the primary of this group, as far as the remembered switches show. A group that was just split off has none.
-pub(crate) fn was_primary(group: &Group, address: Address) -> bool {
+pub fn was_primary(group: &Group, address: Address) -> bool {
     let is_being_replaced = group.failover.as_ref().is_some_and(|open| open.old_primary == address);
     address == group.primary || is_being_replaced || group.switches_from(address).next().is_some()
 }

@@ -28,11 +28,10 @@ pub fn braked_until(group: &Group, now: Timestamp) -> Option<Timestamp> {
     (until > now).then_some(until)
 }
 
-/// Returns since when the primary has been down. A leader that has missed it for longer than the others says nothing about them.
+/// Returns since when the primary has been down. The votes show that it was for at least down-after.
 fn down_since(group: &Group, outage: &Outage) -> Timestamp {
-    let config = &group.config;
     let silent_ms = outage.silent_ms.unwrap_or_default();
-    let silent_ms = silent_ms.clamp(config.effective_down_after_ms(), config.effective_busy_down_after_ms());
+    let silent_ms = silent_ms.max(group.config.effective_down_after_ms());
     Timestamp(outage.since.0.saturating_sub(silent_ms))
 }
 
@@ -114,7 +113,7 @@ mod tests {
     fn a_primary_that_has_been_down_for_30_s_is_not_held_back() {
         let base = 10_000_000;
         let mut group = switched(&[base; 8], true);
-        (group.config.down_after_ms, group.config.busy_down_after_ms) = (5_000, 30_000);
+        group.config.down_after_ms = 5_000;
         let agreed_at = Timestamp(base + 60_000);
         assert!(braked_until(&group, agreed_at) > Some(Timestamp(base + 600_000)));
         for (silent_ms, held_ms) in [(None, Some(25_000)), (Some(5_500), Some(24_500)), (Some(30_200), None)] {

@@ -355,6 +355,20 @@ fn only_the_leader_kills_a_script_and_only_once() {
 }
 
 #[test]
+fn a_busy_primary_that_has_reached_maxclients_stays_up() {
+    let settings = [Setting::DownAfterMs(5_000), Setting::BusyDownAfterMs(30_000)];
+    let mut bench = Bench::new(1, group(&settings));
+    bench.run(2_000, well(1));
+    bench.done();
+    bench.run(25_000, |slot, _| match slot {
+        A => Some(Reply::error("BUSY Redis is busy running a script.")),
+        B => Some(Reply::error("ERR max number of clients reached")),
+    });
+    let is_down = |action: &ProbeAction| matches!(action, ProbeAction::Log(ProbeLogEntry::Down(_)));
+    assert!(!bench.done().iter().any(is_down));
+}
+
+#[test]
 fn no_script_is_killed_before_busy_down_after() {
     for port in [1, 2] {
         let settings = [Setting::DownAfterMs(5_000), Setting::BusyDownAfterMs(30_000)];

@@ -208,7 +208,6 @@ fn down_after(world: &TestedState) -> (u64, String) {
 fn the_first_group_inherits_the_initial_defaults_unless_it_has_its_own_value() {
     let mut world = TestedState::default();
     world.done(found(InitialDefaults::recommended()));
-    assert_eq!(world.state.header().level, INITIAL_DEFAULTS_LEVEL);
     world.done(monitor("g", 1, 2));
     assert_eq!(down_after(&world), (5_000, "initial-defaults".to_owned()));
     assert_eq!(world.group("g").config.refused_after_ms, 1_000);
@@ -230,7 +229,12 @@ fn a_group_from_before_the_bootstrap_entry_gets_the_initial_defaults() {
 #[test]
 fn only_the_first_bootstrap_entry_sets_initial_defaults_and_a_recovery_keeps_them() {
     let (none, some) = (InitialDefaults::default(), InitialDefaults::recommended());
-    for (first, second, level) in [(&none, &some, 1), (&some, &none, INITIAL_DEFAULTS_LEVEL)] {
+    let older = some.up_to_level(INITIAL_DEFAULTS_LEVEL);
+    for (first, second, level) in [
+        (&none, &some, 1),
+        (&older, &none, INITIAL_DEFAULTS_LEVEL),
+        (&some, &none, 11),
+    ] {
         let mut world = TestedState::default();
         world.done(found(first.clone()));
         world.done(found(second.clone()));

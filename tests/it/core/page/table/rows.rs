@@ -268,7 +268,7 @@ pub(super) const INCIDENTS: &[Incident] = &[
             scene.must(&["switchover", GROUP]);
         },
         kind: "unsaved-role",
-        words: &["cannot rewrite its configuration file", "group add --check-rewrite"],
+        words: &["cannot rewrite its configuration file", "--check-rewrite orders"],
         on_page: "cannot rewrite its configuration file",
         remedy: |scene| {
             let file = scene.replica().folder().join("redis.conf");

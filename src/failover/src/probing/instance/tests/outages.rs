@@ -68,10 +68,11 @@ impl Scene {
     fn step(&mut self, now: Instant, outage: Option<Outage>) {
         self.bench.now = now;
         self.bench.health.tick(&self.bench.runtime_settings, now);
+        let was_down = self.bench.verdict().is_down();
         if now >= self.bench.wake {
             self.bench.handle(ProbeEvent::Time);
         }
-        if self.bench.verdict().is_down() {
+        if self.bench.verdict().is_down() && !was_down {
             return;
         }
         match outage {
@@ -218,6 +219,19 @@ fn a_primary_that_is_busy_again_and_again_stays_up() {
             assert_eq!(scene.down_at(outage, 29_000, &(0..0), 30_000), None, "{outage:?}");
         }
     }
+}
+
+#[test]
+fn a_busy_primary_is_up_again_after_an_outage_of_the_network() {
+    let mut scene = Scene::of_init(1, ProbeLevel::Calm, 2_000);
+    assert_eq!(scene.down_at(Outage::Hung, u64::MAX, &(0..0), 2_000), None);
+    let start = scene.bench.now;
+    for ms in 0..12_000 {
+        let outage = if ms < 9_000 { Outage::HostLost } else { Outage::Hung };
+        scene.step(start.plus(ms), Some(outage));
+        assert!(ms != 8_999 || scene.bench.verdict().is_down());
+    }
+    assert_eq!(scene.bench.verdict(), Verdict::Up);
 }
 
 #[test]
