@@ -109,8 +109,8 @@ layer! {
         /// In a new cluster, make the accounts on the nodes' hosts read-only too, as cfgserver user protect-local does [default: no]
         #[arg(long, value_name = "YES|NO")]
         pub initial_protect_local: Option<YesNo>,
-        /// Default down-after-milliseconds and refused-after-milliseconds for the groups of a new cluster. Ignored once the
-        /// cluster exists [default: 30000 and 0]
+        /// Default down-after-milliseconds, refused-after-milliseconds and busy-down-after-milliseconds for the groups of a new
+        /// cluster. Ignored once the cluster exists [default: 30000, 0 and 0]
         #[arg(long, value_name = "KEY=VALUE,...")]
         pub initial_defaults: Option<InitialDefaults>,
         /// Address to listen on for TLS connections only. Without --listen, the node listens only here [default: none]
