@@ -230,7 +230,8 @@ fn upgrade_and_back(version: &str, unknown: &[&str]) {
     if unknown.is_empty() {
         return;
     }
-    let answer = cluster.nodes[0].call(unknown);
+    // Ask the node that will go back, so that it has the entry before it stops.
+    let answer = cluster.nodes[2].call(unknown);
     assert!(answer.is_ok(), "{answer}");
     world.expect_error("");
     let node = &mut cluster.nodes[2];
