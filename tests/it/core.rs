@@ -2,6 +2,7 @@
 
 mod backup;
 mod badinput;
+mod boot;
 mod busy_primary;
 mod chain;
 mod clients;
@@ -19,6 +20,7 @@ mod host_names;
 mod http;
 mod initial_defaults;
 mod joining;
+mod journal;
 mod locked;
 mod lost_writes;
 mod maintenance;
@@ -26,6 +28,7 @@ mod node_dials;
 mod one_down;
 mod open_files;
 mod operations;
+mod owned_files;
 mod page;
 mod protection;
 mod read_policy;

@@ -69,7 +69,12 @@ impl Default for SavedState {
 
 /// Returns a closure that turns an I/O error into the one-line message "cannot WHAT PATH: ERROR".
 pub(super) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
-    move |error| anyhow!("cannot {what} {}: {error}", path.display())
+    move |error| {
+        anyhow!(io::Error::new(
+            error.kind(),
+            format!("cannot {what} {}: {error}", path.display())
+        ))
+    }
 }
 
 impl StateDir {

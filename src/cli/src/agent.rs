@@ -16,7 +16,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use tokio::runtime;
 use tracing::{info, warn};
 
-use super::run::{StopSignals, cannot_start, print, run_on};
+use super::run::{StopSignals, cannot_start, print, run_service};
 use crate::{EXIT_CANNOT_START, EXIT_OK, Invocation, UsageError};
 
 const CONFIG: &str = "CFGSERVER_AGENT_CONFIG";
@@ -157,7 +157,7 @@ fn run_agent(config: &Config) -> u8 {
     let mut runtime = runtime::Builder::new_multi_thread();
     // Delivery and the status file each block a thread while they sync. Lookups and host names must not wait for them.
     runtime.worker_threads(4).thread_name("cfgserver-agent");
-    run_on(&mut runtime, config.log_level, config.log_format, async {
+    run_service(&mut runtime, config.log_level, config.log_format, async {
         let mut signals = StopSignals::new()?;
         let clock = Clock::start();
         let state = open_state(config)?;

@@ -15,7 +15,7 @@ const KEY_BYTES_MIN: usize = 16;
 
 pub(super) const HELP: &str = "\
 Examples:
-  cfgserver backup --node 10.1.0.11:26379 > cluster.backup
+  cfgserver backup --node 10.1.0.11:26379 --output cluster.backup
   cfgserver backup --key-file backup.key > cluster.backup    # encrypted
   cfgserver restore cluster.backup --data-dir /var/lib/cfgserver
   cfgserver serve --data-dir /var/lib/cfgserver              # a single-node cluster; add more nodes with --join
@@ -26,6 +26,9 @@ Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {
+    /// Write to this file, replacing it only once the backup is complete [default: standard output]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
     /// Encrypt the backup with the key in this file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
@@ -68,7 +71,7 @@ pub(super) fn read_backup(line: BackupArgs, variables: EnvVars) -> Result<Invoca
     let key = key(line.key_file.as_deref())?;
     let (nodes, _) = nodes(line.nodes, variables)?;
     Ok(invocation_with_nodes(nodes, move |nodes| {
-        recovery::back_up(key.as_ref(), nodes)
+        recovery::back_up(line.output.as_deref(), key.as_ref(), nodes)
     }))
 }
 

@@ -5,12 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::{HostPort, NodeId};
 use cfgserver_node::{BootstrapMode, Limits, LostWritesFolder, ServeConfig};
 use cfgserver_raft::peers::RoundTrip;
 
+use crate::own_entry::{Candidates, Lookup, OwnEntry};
 use crate::tls::{self, check_port};
 use crate::{BoundedInt, Layer, Peers, YesNo};
 
@@ -19,18 +20,71 @@ const DATA_DIR: &str = "./cfgserver-data";
 /// Default limit for the total size of all lost-writes files.
 const LOST_WRITES_BYTES: u64 = 1 << 30;
 
-/// Validates the merged settings and builds the node's configuration. Reads only secret and
-/// certificate files.
-pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
+/// A validated configuration of a node whose id may still depend on its data or on the network.
+#[derive(Debug)]
+pub struct ConfigDraft {
+    /// While there are candidates, this has the id and the address of the first.
+    pub(crate) config: ServeConfig,
+    pub(crate) candidates: Option<Candidates>,
+}
+
+impl ConfigDraft {
+    /// Returns the configuration of the candidate `id`.
+    pub(crate) fn with_id(mut self, id: NodeId) -> anyhow::Result<ServeConfig> {
+        self.config.node_id = id;
+        self.config.advertise = advertise(id, self.config.listen, None, &self.config.bootstrap)?;
+        Ok(self.config)
+    }
+
+    /// Returns the configuration, if the network shows the node's id right now.
+    pub(crate) fn resolve(self) -> anyhow::Result<ServeConfig> {
+        let Some(candidates) = &self.candidates else {
+            return Ok(self.config);
+        };
+        match candidates.look_up() {
+            Lookup::Found(id) => self.with_id(id),
+            Lookup::NoNetwork(_) | Lookup::Missing | Lookup::Ambiguous => bail!("{}", candidates.mismatch),
+        }
+    }
+}
+
+/// Validates the merged settings. Reads only secret and certificate files.
+pub(super) fn draft_of(layer: Layer) -> anyhow::Result<ConfigDraft> {
     let listen = layer.listen.or(layer.tls_listen).unwrap_or(LISTEN);
-    let node_id = match (layer.node_id, &layer.peers) {
-        (Some(id), _) => id.get(),
+    let entry = match (layer.node_id, &layer.peers) {
+        (Some(id), _) => OwnEntry::Known(id.get()),
         (None, Some(peers)) if !peers.has_ids => {
             let system = rustix::system::uname();
-            peers.own_id(listen, layer.advertise.as_ref(), &system.nodename().to_string_lossy())?
+            OwnEntry::find(
+                peers,
+                listen,
+                layer.advertise.as_ref(),
+                &system.nodename().to_string_lossy(),
+            )?
         }
-        (None, _) => 1,
+        (None, _) => OwnEntry::Known(1),
     };
+    let (node_id, candidates) = match entry {
+        OwnEntry::Known(id) => (id, None),
+        OwnEntry::OneOf(candidates) => {
+            let first = candidates
+                .entries
+                .keys()
+                .next()
+                .with_context(|| candidates.mismatch.clone())?;
+            (*first, Some(candidates))
+        }
+    };
+    let config = build(layer, node_id, listen)?;
+    Ok(ConfigDraft { config, candidates })
+}
+
+#[cfg(test)]
+pub(super) fn config_of(layer: Layer) -> anyhow::Result<ServeConfig> {
+    draft_of(layer)?.resolve()
+}
+
+fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Result<ServeConfig> {
     let limits = limits(&layer)?;
     check_port(("proxy-listen", layer.proxy_listen), ("listen", Some(listen)))?;
     if layer.proxy_allow.is_some() && layer.proxy_listen.is_none() {

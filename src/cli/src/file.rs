@@ -12,7 +12,7 @@ use cfgserver_node::ServeConfig;
 use toml::de::{DeTable, DeValue};
 
 use crate::Layer;
-use crate::check::config_of;
+use crate::check::{ConfigDraft, draft_of};
 
 /// The one variable without an option, because a command line is public.
 const INITIAL_PASSWORD: &str = "CFGSERVER_INITIAL_PASSWORD";
@@ -85,39 +85,47 @@ pub(super) fn argument(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// Merges the command-line options, the environment and the configuration file (if one is named),
-/// and validates the result.
+/// Like [`load_draft`], for a node whose id must be clear now.
 pub(super) fn load(
     flags: Layer,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> anyhow::Result<ServeConfig> {
+    load_draft(flags, environment)?.resolve()
+}
+
+/// Merges the command-line options, the environment and the configuration file (if one is named),
+/// and validates the result.
+pub(super) fn load_draft(
+    flags: Layer,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> anyhow::Result<ConfigDraft> {
     let environment = Vec::from_iter(environment);
-    let mut config = merge(flags.over(Layer::from_environment(environment.clone())?))?;
-    if config.initial_password.is_none() {
+    let mut draft = merge(flags.over(Layer::from_environment(environment.clone())?))?;
+    if draft.config.initial_password.is_none() {
         let mut variables = environment.iter();
         let set = variables.find(|(name, value)| name == INITIAL_PASSWORD && !value.is_empty());
-        config.initial_password = set.map(|(_, value)| Secret::new(value.as_encoded_bytes()));
+        draft.config.initial_password = set.map(|(_, value)| Secret::new(value.as_encoded_bytes()));
     }
-    Ok(config)
+    Ok(draft)
 }
 
 /// Puts the configuration file, if one is named, below the other settings.
-fn merge(above: Layer) -> anyhow::Result<ServeConfig> {
+fn merge(above: Layer) -> anyhow::Result<ConfigDraft> {
     let Some(path) = above.config.clone() else {
-        return config_of(above);
+        return draft_of(above);
     };
     let content = fs::read(&path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))?;
     let file = Layer::from_toml(&content, &path)?;
     let empty = file == Layer::default();
-    let mut config = config_of(above.over(file))?;
+    let mut draft = draft_of(above.over(file))?;
     if empty {
         let remark = format!(
             "{} has no settings: using the defaults, see cfgserver serve --help",
             path.display()
         );
-        config.remarks.push(remark);
+        draft.config.remarks.push(remark);
     }
-    Ok(config)
+    Ok(draft)
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ mod log_args;
 mod manage;
 mod manual;
 mod nodes;
+mod own_entry;
 mod peers;
 mod recovery;
 mod reset_password;
@@ -47,6 +48,7 @@ use cfgserver_ctl::redis_config::ConfigOptions;
 use cfgserver_ctl::split::SplitOptions;
 use cfgserver_ctl::status::StatusOptions;
 use cfgserver_node::ServeConfig;
+pub use check::ConfigDraft;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 pub use error::UsageError;
@@ -67,7 +69,7 @@ pub const EXIT_OK: u8 = 0;
 pub const EXIT_CANNOT_START: u8 = 1;
 /// Exit code for an invalid command line.
 pub const EXIT_USAGE: u8 = 64;
-/// Exit code when a running node failed in a way that leaves its state unknown.
+/// Exit code after a failure that a restart may mend, such as a missing address, or one that leaves a node's state unknown.
 pub const EXIT_FATAL: u8 = 70;
 
 const ABOUT: &str = "High availability for Redis and Valkey: a replacement for Redis Sentinel";
@@ -178,7 +180,7 @@ enum CliSubcommand {
     /// Export the groups as a sentinel.conf or a fleet file, without passwords
     #[command(after_help = import::EXPORT_HELP)]
     Export(Box<import::ExportArgs>),
-    /// Back up the cluster state, including all passwords, to standard output
+    /// Back up the cluster state, including all passwords
     #[command(after_help = backup::HELP)]
     Backup(Box<backup::BackupArgs>),
     /// Create the data directory of a new cluster from a backup
@@ -210,7 +212,7 @@ enum CliSubcommand {
 /// The action selected by the command line, with its validated configuration.
 #[derive(Debug)]
 pub enum Invocation {
-    Serve(Box<ServeConfig>),
+    Serve(Box<ConfigDraft>),
     /// Run the agent, or one of its subcommands.
     Agent(Option<AgentSubcommand>, Box<Config>),
     /// Run a subcommand that does not start a node in this process.
@@ -261,7 +263,7 @@ pub fn read(
         CliSubcommand::Replica(verb) => verb.read(environment),
         CliSubcommand::Node(verb) => verb.read(environment),
         CliSubcommand::User(verb) => verb.read(environment),
-        CliSubcommand::Serve(flags) => Ok(Invocation::Serve(file::load(*flags, environment)?.into())),
+        CliSubcommand::Serve(flags) => Ok(Invocation::Serve(file::load_draft(*flags, environment)?.into())),
         CliSubcommand::CheckConfig(flags) => Ok(Invocation::Check(file::load(*flags, environment)?.into())),
         CliSubcommand::Run(line) => supervisor::read(*line, environment),
         CliSubcommand::Agent(line) => agent::read(*line, environment),
@@ -315,9 +317,10 @@ mod tests {
 
     #[test]
     fn serve_needs_no_options() {
-        let Ok(Invocation::Serve(config)) = read(argv(&["serve"]), []) else {
+        let Ok(Invocation::Serve(draft)) = read(argv(&["serve"]), []) else {
             panic!("refused");
         };
+        let config = draft.config;
         assert_eq!(config.node_id, 1);
         assert_eq!(config.listen.to_string(), "127.0.0.1:26379");
         assert_eq!(config.bootstrap, BootstrapMode::SingleNode);

@@ -16,6 +16,7 @@ use anyhow::{Context, bail};
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, block_on};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
+use cfgserver_client::pending_file::PendingFile;
 use cfgserver_client::terminal::{confirm, say};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::secret::Secret;
@@ -56,17 +57,16 @@ pub(crate) struct RecoverOptions {
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a backup file. A node never sends more.
 const FILE_BYTES_MAX: u64 = 1 << 30;
-const STANDARD_INPUT: &str = "-";
+const STANDARD_STREAM: &str = "-";
 
-/// Writes a backup to stdout, encrypted if a key is given. Returns the exit code.
-pub(crate) fn back_up(key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let mut out = io::stdout().lock();
-    if out.is_terminal() {
-        bail!("a backup is binary data: redirect it to a file (cfgserver backup > cluster.backup)");
-    }
-    // The shell created the output file, and may have made it world-readable.
-    if fstat(&out).is_ok_and(|metadata| FileType::from_raw_mode(metadata.st_mode) == FileType::RegularFile) {
-        fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot restrict the file's permissions")?;
+/// Writes a backup to `output` or to stdout, encrypted if a key is given. Returns the exit code.
+pub(crate) fn back_up(output: Option<&Path>, key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let output = output.filter(|path| *path != Path::new(STANDARD_STREAM));
+    match output {
+        // Renaming would replace a device such as /dev/null.
+        Some(path) if path.exists() && !path.is_file() => bail!("--output {} is not a regular file", path.display()),
+        Some(_) => {}
+        None => prepare_standard_output()?,
     }
     let file = match block_on(nodes.query_with_timeout(BACKUP_TIMEOUT, &["CFG", "BACKUP"]))? {
         Ok(Reply::Bulk(file)) => file,
@@ -78,11 +78,30 @@ pub(crate) fn back_up(key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Re
         Some(key) => sealed::seal(file.to_vec(), key)?.into(),
         None => file,
     };
-    out.write_all(&file)
-        .and_then(|()| out.flush())
-        .context("cannot write the backup")?;
+    if let Some(path) = output {
+        PendingFile::write_private(path, &file)
+            .and_then(PendingFile::install)
+            .with_context(|| format!("cannot write the backup to {}", path.display()))?;
+    } else {
+        let mut out = io::stdout().lock();
+        out.write_all(&file)
+            .and_then(|()| out.flush())
+            .context("cannot write the backup")?;
+    }
     complain!("{}", described(&backup));
     Ok(EXIT_OK)
+}
+
+fn prepare_standard_output() -> anyhow::Result<()> {
+    let out = io::stdout();
+    if out.is_terminal() {
+        bail!("a backup is binary data: redirect it to a file, or add --output FILE");
+    }
+    // The shell created the output file, and may have made it world-readable.
+    if fstat(&out).is_ok_and(|metadata| FileType::from_raw_mode(metadata.st_mode) == FileType::RegularFile) {
+        fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot restrict the file's permissions")?;
+    }
+    Ok(())
 }
 
 fn described(backup: &Backup) -> String {
@@ -155,7 +174,7 @@ fn quorum_warning(quorums: &[u32]) -> String {
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = Vec::new();
     let limit = FILE_BYTES_MAX + 1;
-    if path == Path::new(STANDARD_INPUT) {
+    if path == Path::new(STANDARD_STREAM) {
         io::stdin().take(limit).read_to_end(&mut file)?;
     } else {
         File::open(path)?.take(limit).read_to_end(&mut file)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::telemetry::{self, LogFormat, LogLevel};
-use cfgserver_io::{complain, output};
+use cfgserver_io::{complain, journal, output};
 use cfgserver_keeper::{Keeper, KeeperConfig};
 use cfgserver_node::open_files;
 use tokio::runtime;
@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::{agent, serve};
 use crate::to_toml::to_toml;
-use crate::{EXIT_CANNOT_START, EXIT_OK, Invocation};
+use crate::{EXIT_CANNOT_START, EXIT_FATAL, EXIT_OK, Invocation};
 
 /// File descriptors for each instance of a simulated fleet: its listener, and two connections from each of three Sentinels.
 const DESCRIPTORS_PER_INSTANCE: usize = 7;
@@ -38,11 +38,11 @@ pub fn run(
             }
             print(&to_toml(&config))
         }
-        Ok(Invocation::Serve(config)) => serve::serve(&config),
+        Ok(Invocation::Serve(config)) => serve::serve(*config),
         Ok(Invocation::Agent(verb, config)) => agent::run(verb.as_ref(), &config),
         Ok(Invocation::Tool(tool)) => (tool.0)().unwrap_or_else(|fault| cannot_start(&fault)),
         Err(refusal) => {
-            complain!("{refusal}");
+            journal::report_fatal(&refusal.to_string());
             refusal.code
         }
     };
@@ -83,10 +83,14 @@ pub(super) fn run_fleet(config: &cfgserver_fake_fleet::FakeFleetConfig, level: L
 pub(super) fn run_keeper(config: &KeeperConfig, level: LogLevel, format: LogFormat) -> u8 {
     let mut runtime = runtime::Builder::new_multi_thread();
     runtime.worker_threads(2).thread_name("cfgserver-keeper");
-    run_on(&mut runtime, level, format, async {
+    run_service(&mut runtime, level, format, async {
         let mut signals = StopSignals::new()?;
         open_files::raise_open_files(KEEPER_DESCRIPTORS);
-        let keeper = Keeper::start(config.clone(), Clock::start())?;
+        let keeper = tokio::select! {
+            biased;
+            _ = signals.received() => return Ok(EXIT_OK),
+            keeper = Keeper::start(config.clone(), Clock::start()) => keeper?,
+        };
         info!(
             target: "cfgserver::app", listen = %config.listen, dir = %config.dir.display(), version = env!("CARGO_PKG_VERSION"),
             "keeper started"
@@ -131,12 +135,39 @@ pub(super) fn print(text: &str) -> u8 {
 
 /// Prints the error to stderr and returns `EXIT_CANNOT_START`.
 pub(super) fn cannot_start(fault: &anyhow::Error) -> u8 {
-    complain!("cfgserver: {fault:#}");
+    journal::report_fatal(&format!("cfgserver: {fault:#}"));
     EXIT_CANNOT_START
 }
 
+/// Runs a node, an agent, a keeper or `cfgserver run`. After an error that can heal by itself, the exit code asks for a restart.
+pub(super) fn run_service(
+    runtime: &mut runtime::Builder,
+    level: LogLevel,
+    format: LogFormat,
+    service: impl Future<Output = anyhow::Result<u8>>,
+) -> u8 {
+    // Boxed, because each wrapper of this large future would copy it on the stack.
+    let service = Box::pin(service);
+    run_on(runtime, level, format, async {
+        match service.await {
+            Err(fault) if is_transient(&fault) => {
+                journal::report_fatal(&format!("cfgserver: {fault:#}"));
+                Ok(EXIT_FATAL)
+            }
+            ended => ended,
+        }
+    })
+}
+
+/// Whether an error can heal by itself: the disk is full, or this host does not have its address yet.
+fn is_transient(fault: &anyhow::Error) -> bool {
+    use io::ErrorKind::{AddrNotAvailable, QuotaExceeded, StorageFull};
+    let mut causes = fault.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
+    causes.any(|error| matches!(error.kind(), StorageFull | QuotaExceeded | AddrNotAvailable))
+}
+
 /// Initialises logging, builds the runtime and runs `program` on it. Returns the exit code.
-pub(super) fn run_on(
+fn run_on(
     runtime: &mut runtime::Builder,
     level: LogLevel,
     format: LogFormat,

@@ -3,24 +3,25 @@
 //!
 //! The node's services are in the `node` crate.
 
+mod node_id;
+mod started_alone;
+
 use std::convert::Infallible;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
-use cfgserver_io::{complain, random, service_manager, watchdog};
+use cfgserver_io::{journal, random, service_manager, watchdog};
 use cfgserver_model::DurationMs;
 use cfgserver_node::open_files::FdBudget;
-use cfgserver_node::ports::is_address_unavailable;
 use cfgserver_node::{Node, NodeParts, Ports, ServeConfig, password_reset};
 use cfgserver_raft::consensus::{NodeFailure, Tuning};
 use cfgserver_raft::storage::{OpenError, RocksStore};
 use tokio::runtime;
 use tracing::{error, info, warn};
 
-use super::run::{StopSignals, run_on};
-use crate::{EXIT_CANNOT_START, EXIT_FATAL, EXIT_OK};
+use super::run::{StopSignals, run_service};
+use crate::{ConfigDraft, EXIT_CANNOT_START, EXIT_FATAL, EXIT_OK};
 
 /// Interval between attempts to open the data directory on a full disk.
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,47 +34,46 @@ const READY_TICK: Duration = Duration::from_millis(20);
 const WORKERS_MAX: usize = 4;
 
 /// Runs a node; returns the exit code.
-pub(super) fn serve(config: &ServeConfig) -> u8 {
+pub(super) fn serve(draft: ConfigDraft) -> u8 {
     let mut runtime = runtime::Builder::new_multi_thread();
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
     runtime
         .worker_threads(workers.min(WORKERS_MAX))
         .thread_name("cfgserver");
-    let serving = serve_until_stopped(config);
-    run_on(&mut runtime, config.log_level, config.log_format, serving)
+    run_service(
+        &mut runtime,
+        draft.config.log_level,
+        draft.config.log_format,
+        serve_until_stopped(draft),
+    )
 }
 
-async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
-    for warning in config.warnings() {
+async fn serve_until_stopped(draft: ConfigDraft) -> anyhow::Result<u8> {
+    for warning in draft.config.warnings() {
         warn!(target: "cfgserver::app", "{warning}");
     }
     watchdog::start(EXIT_FATAL)?;
-    let mut open_files = FdBudget::new(config);
+    let mut open_files = FdBudget::new(&draft.config);
     let mut signals = StopSignals::new()?;
-    let store = tokio::select! {
+    let preparing = async {
+        let store = open_store(&draft.config).await?;
+        let config = node_id::settle(draft, &store).await?;
+        let ports = Ports::bind(&config).await?;
+        anyhow::Ok((config, store, ports))
+    };
+    let (config, store, ports) = tokio::select! {
         biased;
         _ = signals.received() => return Ok(EXIT_OK),
-        store = open_store(config) => store,
+        prepared = preparing => prepared?,
     };
-    let ports = tokio::select! {
-        biased;
-        _ = signals.received() => return Ok(EXIT_OK),
-        ports = Ports::bind(config) => ports,
-    };
-    let node = match start(config, &open_files, store, ports).await {
-        Ok(node) => node,
-        Err(fault) if is_transient(&fault) => {
-            complain!("cfgserver: {fault:#}");
-            return Ok(EXIT_FATAL);
-        }
-        Err(fault) => return Err(fault),
-    };
+    let node = start(&config, &open_files, store, ports).await?;
     let signal = tokio::select! {
         biased;
         signal = signals.received() => signal,
         () = node.stop_requested() => "SHUTDOWN",
         never = open_files.track_fleet_size(&node) => match never {},
         never = password_reset::serve_requests(&node, &config.data_dir) => match never {},
+        never = started_alone::watch(&node, &config) => match never {},
         never = report_ready(&node) => match never {},
         failure = node.failed() => {
             service_manager::notify("STOPPING=1");
@@ -104,13 +104,7 @@ async fn report_ready(node: &Node) -> Infallible {
     std::future::pending().await
 }
 
-async fn start(
-    config: &ServeConfig,
-    open_files: &FdBudget,
-    store: anyhow::Result<RocksStore>,
-    ports: anyhow::Result<Ports>,
-) -> anyhow::Result<Node> {
-    let (store, ports) = (store?, ports?);
+async fn start(config: &ServeConfig, open_files: &FdBudget, store: RocksStore, ports: Ports) -> anyhow::Result<Node> {
     let incarnation = store.incarnation().to_owned();
     let parts = NodeParts {
         config: ServeConfig {
@@ -147,20 +141,12 @@ async fn open_store(config: &ServeConfig) -> anyhow::Result<RocksStore> {
     }
 }
 
-/// Whether a startup error is transient: the disk is full, or this host does not have its address
-/// yet. A service manager then restarts the node.
-fn is_transient(fault: &anyhow::Error) -> bool {
-    let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-    let mut causes = fault.chain().filter_map(|cause| cause.downcast_ref());
-    causes.any(|error| is_full(error) || is_address_unavailable(error))
-}
-
 /// Reports why the node failed and returns the exit code. There is no graceful shutdown, because
 /// the state of the disk or of Raft is unknown.
 fn report(failure: &NodeFailure) -> u8 {
     match failure {
         NodeFailure::Refused(_) | NodeFailure::Removed => {
-            complain!("cfgserver: {failure}");
+            journal::report_fatal(&format!("cfgserver: {failure}"));
             EXIT_CANNOT_START
         }
         NodeFailure::Fatal(reason) => {

@@ -13,7 +13,7 @@ use tokio::runtime;
 use crate::import::PrefixedEnv;
 use crate::log_args::LogArgs;
 use crate::nodes::{NODES, NodesArgs, nodes_of_service};
-use crate::run::run_on;
+use crate::run::run_service;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = "\
@@ -145,11 +145,16 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
     Ok(Invocation::tool(move || {
         // A single thread is enough, as for Redis: every ready instance forwards clients, which spreads the load.
         let mut runtime = runtime::Builder::new_current_thread();
-        Ok(run_on(&mut runtime, line.log.log_level, line.log.log_format, async {
-            if config.primary_listen.is_some() {
-                open_files::raise_open_files(2 * config.connections_max);
-            }
-            cfgserver_supervisor::run(&config).await
-        }))
+        Ok(run_service(
+            &mut runtime,
+            line.log.log_level,
+            line.log.log_format,
+            async {
+                if config.primary_listen.is_some() {
+                    open_files::raise_open_files(2 * config.connections_max);
+                }
+                cfgserver_supervisor::run(&config).await
+            },
+        ))
     }))
 }

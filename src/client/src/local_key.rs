@@ -1,4 +1,4 @@
-//! Proves to a node on this host that the process can read its data directory. Under `protect-local`, that replaces a password.
+//! Proves to a node on this host that the process can read its data directory. That replaces a password.
 
 use std::fs;
 use std::path::Path;

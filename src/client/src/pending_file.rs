@@ -53,6 +53,15 @@ impl PendingFile {
     /// Writes `bytes` beside `file`, with the mode and owner of `file`, or of `model` if `file` does not exist. If
     /// `file` is a symbolic link, its target will be replaced.
     pub fn write(file: &Path, bytes: &[u8], model: &Path) -> io::Result<Self> {
+        Self::create(file, bytes, fs::metadata(file).or_else(|_| fs::metadata(model)).ok())
+    }
+
+    /// Like [`Self::write`], for a file that only this user may read.
+    pub fn write_private(file: &Path, bytes: &[u8]) -> io::Result<Self> {
+        Self::create(file, bytes, None)
+    }
+
+    fn create(file: &Path, bytes: &[u8], permissions: Option<Metadata>) -> io::Result<Self> {
         let target = resolve(file)?;
         let name = target.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not a file"))?;
@@ -75,7 +84,7 @@ impl PendingFile {
         let data = new.metadata()?;
         pending.identity = (data.dev(), data.ino());
         new.write_all(bytes)?;
-        if let Ok(old) = fs::metadata(&pending.target).or_else(|_| fs::metadata(model)) {
+        if let Some(old) = permissions {
             copy_permissions(&new, &old)?;
         }
         new.sync_all()?;
@@ -93,7 +102,7 @@ impl PendingFile {
         if (data.dev(), data.ino()) != self.identity {
             self.installed = true; // another process has written this file: dropping must not remove it
             return Err(io::Error::other(
-                "another process is also writing this file: is a second agent running?",
+                "another process is also writing this file: is a second agent or command running?",
             ));
         }
         fs::rename(&self.path, &self.target).map_err(|error| match error.kind() {

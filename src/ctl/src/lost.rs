@@ -128,7 +128,13 @@ async fn saved(nodes: &ClusterClient, report: &Value) -> anyhow::Result<Option<V
     let mut commands = Vec::new();
     loop {
         let offset = commands.len().to_string();
-        match node.call(request(["CFG", "LOST", group, file, &offset])).await? {
+        let reply = node.call(request(["CFG", "LOST", group, file, &offset])).await;
+        match reply.with_context(|| {
+            format!(
+                "the writes are saved on {}, where root can run this command",
+                place.host
+            )
+        })? {
             Ok(part) if part.is_empty() => return Ok(Some(commands)),
             Ok(part) => commands.extend_from_slice(&part),
             Err(refusal) => bail!("the node at {place}: {}", strip_error_code(&refusal)),

@@ -9,6 +9,7 @@
 //!             socket                 TCP: `real`, or `testing::network` in a simulation
 //! ```
 
+mod late_address;
 mod listener;
 mod ready;
 #[cfg(not(feature = "sim"))]
@@ -18,6 +19,7 @@ mod stream;
 #[cfg(not(feature = "sim"))]
 mod tcp_info;
 
+pub use late_address::{bind_when_assigned, listen_when_assigned};
 pub use listener::{BoundSocket, Listener, bind, listen};
 pub use ready::is_resource_exhaustion;
 #[cfg(not(feature = "sim"))]

@@ -7,6 +7,8 @@ use cfgserver_model::macros::named_enum;
 use cfgserver_model::runtime_settings::SentinelLogLevel;
 use tracing_subscriber::EnvFilter;
 
+use crate::journal;
+
 named_enum! {
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
     #[serde(rename_all = "lowercase")]
@@ -78,10 +80,17 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), LogError> {
     let filter = EnvFilter::try_new(filter(level)).map_err(|_| LogError::Level(level.to_owned()))?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(journal::StandardError)
         .with_ansi(io::stderr().is_terminal());
     // Reload errors are ignored: a reload fails only once the subscriber is gone and nothing is logged anyway.
     let started = match format {
+        // The journal adds its own timestamp.
+        LogFormat::Text if journal::is_standard_error() => {
+            let lines = lines.without_time().with_filter_reloading();
+            let handle = lines.reload_handle();
+            _ = FILTER.set(Box::new(move |filter| _ = handle.reload(filter)));
+            lines.try_init()
+        }
         LogFormat::Text => {
             let lines = lines.with_filter_reloading();
             let handle = lines.reload_handle();

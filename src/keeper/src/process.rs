@@ -78,13 +78,15 @@ pub struct Keeper {
 
 impl Keeper {
     /// Locks the data directory, binds the listener and spawns the keeper's tasks.
-    pub fn start(config: KeeperConfig, clock: Clock) -> anyhow::Result<Arc<Self>> {
+    pub async fn start(config: KeeperConfig, clock: Clock) -> anyhow::Result<Arc<Self>> {
         let folder = config.dir.display().to_string();
         let lock = lock_folder(&config.dir).with_context(|| format!("cannot use the directory {folder}"))?;
         let Some(lock) = lock else {
             bail!("another keeper is using the directory {folder}");
         };
-        let listener = net::listen(config.listen).with_context(|| format!("cannot listen on {}", config.listen))?;
+        let listener = net::listen_when_assigned(config.listen)
+            .await
+            .with_context(|| format!("cannot listen on {}", config.listen))?;
         let listener = listener.with_tls(&config.tls, TlsPolicy::Accepted);
         let keeper = Arc::new(Self {
             config,

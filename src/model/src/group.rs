@@ -425,7 +425,7 @@ impl Group {
             let error = self.failed_rewrites.get(member.run_id.as_ref()?)?;
             // `cfgserver run` ignores the role in the file. With `confirming-replicas`, the start fences say what is saved.
             let is_harmless = self.is_supervised || self.manages_minimum();
-            (!is_harmless).then_some((*address, &**error))
+            (self.config.rewrites_config && !is_harmless).then_some((*address, &**error))
         })
     }
 

@@ -359,10 +359,29 @@ pub static BUSY_DOWN_AFTER: SettingSpec = SettingSpec {
     ..ROW
 };
 
+pub static CONFIG_REWRITE: SettingSpec = SettingSpec {
+    name: "config-rewrite",
+    level: 11,
+    kind: SettingValueKind::Choice(CONFIG_REWRITE_VALUES),
+    value: |config, _| {
+        SettingDisplayValue::Text(word(
+            CONFIG_REWRITE_VALUES,
+            &Setting::ConfigRewrite(config.rewrites_config),
+        ))
+    },
+    in_master: MasterReplyPlacement::Hidden,
+    ..ROW
+};
+
 /// The settings that decide how soon a primary is replaced. A cluster can be bootstrapped with defaults for these.
 pub static TIMINGS: [&SettingSpec; 3] = [&DOWN_AFTER, &REFUSED_AFTER, &BUSY_DOWN_AFTER];
 
 const YES_OR_NO: &[(&str, Setting)] = &[("no", Setting::Tls(false)), ("yes", Setting::Tls(true))];
+
+const CONFIG_REWRITE_VALUES: &[(&str, Setting)] = &[
+    ("yes", Setting::ConfigRewrite(true)),
+    ("no", Setting::ConfigRewrite(false)),
+];
 
 const MODES: &[(&str, Setting)] = &[
     ("manage", Setting::Mode(GroupMode::Manage)),

@@ -10,6 +10,7 @@
 //! never sees an older address after a newer one. Each event is encoded once and shared. Filtering
 //! by channel or pattern and socket I/O are left to the session.
 
+mod failover_log;
 mod queue;
 mod thread_waker;
 
@@ -105,7 +106,12 @@ impl EventHub {
 
     /// Publishes a newly applied state, with the events that occurred since the previous one.
     pub fn publish(&self, state: Arc<State>, events: Vec<Event>) {
-        self.send(&events, Some(state));
+        let since = self.shared.board.state().revision();
+        self.send(&events, Some(state.clone()));
+        // A node that is catching up applies failovers that are long over.
+        if self.shared.board.status().ready {
+            failover_log::log_since(&state, since);
+        }
     }
 
     /// Publishes an event that only this node has observed. It is not in the log.

@@ -1,4 +1,4 @@
-//! Writes the key with which root and the node's user stay administrators under `protect-local`.
+//! Writes the key with which root and the node's user are administrators without a password.
 
 use std::io;
 use std::path::Path;

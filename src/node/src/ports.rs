@@ -6,18 +6,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use anyhow::Context;
-use cfgserver_io::clock::Clock;
 use cfgserver_io::net::{self, BoundSocket, Listener};
-use cfgserver_io::service_manager;
-use cfgserver_model::{DurationMs, Instant};
-use tracing::warn;
 
 use super::config::ServeConfig;
-
-/// How long to wait for a listen address that is not yet assigned to this host. At boot it can
-/// appear seconds after the network is reported up.
-const ADDRESS_WAIT_MS: DurationMs = 10_000;
-const BIND_RETRY_MS: DurationMs = 100;
 
 /// A node's sockets, bound but not yet listening.
 pub struct Ports {
@@ -38,14 +29,12 @@ pub(super) struct Port {
 impl Ports {
     /// Binds all listen addresses, waiting for those not yet assigned to this host.
     pub async fn bind(config: &ServeConfig) -> anyhow::Result<Self> {
-        let clock = Clock::start();
-        let until = clock.now().plus(ADDRESS_WAIT_MS);
         let further = async |option: &str, address: Option<SocketAddr>| match address {
-            Some(address) => Port::bind(option, address, &clock, until).await.map(Some),
+            Some(address) => Port::bind(option, address).await.map(Some),
             None => Ok(None),
         };
         Ok(Self {
-            main: Port::bind("", config.listen, &clock, until).await?,
+            main: Port::bind("", config.listen).await?,
             proxy: further("proxy-listen: ", config.proxy_listen).await?,
             tls: further("tls-listen: ", config.tls.listen).await?,
             http: unless_taken(further("http-listen: ", config.http_listen).await)?.flatten(),
@@ -54,25 +43,10 @@ impl Ports {
 }
 
 impl Port {
-    async fn bind(option: &str, address: SocketAddr, clock: &Clock, until: Instant) -> anyhow::Result<Self> {
+    async fn bind(option: &str, address: SocketAddr) -> anyhow::Result<Self> {
         let name = format!("{option}cannot listen on {address}");
-        let mut has_waited = false;
-        loop {
-            match net::bind(address) {
-                Err(error) if is_address_unavailable(&error) && clock.now() < until => {
-                    if !has_waited {
-                        warn!(target: "cfgserver::app", %address, "this host does not have the address yet, waiting for it");
-                        service_manager::notify(&format!("STATUS=Waiting until this host has the address {address}"));
-                    }
-                    has_waited = true;
-                    clock.sleep_until(clock.now().plus(BIND_RETRY_MS)).await;
-                }
-                bound => {
-                    let bound = bound.with_context(|| name.clone())?;
-                    return Ok(Self { name, bound });
-                }
-            }
-        }
+        let bound = net::bind_when_assigned(address).await.with_context(|| name.clone())?;
+        Ok(Self { name, bound })
     }
 
     pub(super) fn listen(self) -> anyhow::Result<Listener> {
@@ -87,9 +61,4 @@ pub(super) fn unless_taken<T>(result: anyhow::Result<T>) -> anyhow::Result<Optio
         Err(error) if error.downcast_ref().is_some_and(is_taken) => Ok(None),
         result => result.map(Some),
     }
-}
-
-/// Whether a bind failed because the address is not assigned to this host.
-pub fn is_address_unavailable(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::AddrNotAvailable
 }

@@ -91,7 +91,7 @@ impl Node {
             Some(Ok(key)) => _ = board.local_key.set(key),
             // A node with a full disk must still start.
             Some(Err(error)) => {
-                warn!(target: "cfgserver::app", %error, "cannot write the local key: under protect-local, root needs a password")
+                warn!(target: "cfgserver::app", %error, "cannot write the local key: root may need a password")
             }
             None => {}
         }

@@ -98,7 +98,7 @@ impl Entry {
 /// | 8 | [`Member::files`], [`FailoverKind::Exited`], [`Failover::gap_ms`](cfgserver_model::Failover::gap_ms) |
 /// | 9 | `confirming-replicas`, [`Command::Durability`] |
 /// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults), [`SharedSetting::ProtectLocal`], [`Switch::to_replid`](cfgserver_model::Switch::to_replid) |
-/// | 11 | `busy-down-after-milliseconds`, [`Command::Rewritten`], [`Command::Supervised`] |
+/// | 11 | `busy-down-after-milliseconds`, `config-rewrite`, [`Command::Rewritten`], [`Command::Supervised`] |
 pub const LEVEL: u32 = 11;
 /// Feature level from which nodes record which instances could not save their role, and whether that matters.
 pub const REWRITES_LEVEL: u32 = 11;

@@ -161,6 +161,7 @@ pub(super) fn check_pending_splits(state: &State, command: &Command) -> Result<(
             continue;
         };
         let mut half = Group::clone(whole);
+        half.is_supervised = false;
         (half.config, half.own.redis) = (state.inherited(whole), split.own.redis.clone());
         for setting in &splits::with_kept_settings(whole, &split.own).settings {
             _ = settings::apply(&mut half.config, setting);
@@ -194,6 +195,12 @@ fn conflict(state: &State, group: &Group) -> Option<String> {
     if group.config.mode == GroupMode::Observe {
         return Some(format!(
             "needs mode manage, because the leader must reconfigure the instances: {TURN_OFF_FIRST}"
+        ));
+    }
+    if !group.config.rewrites_config && !group.is_supervised {
+        return Some(format!(
+            "needs config-rewrite yes, because only its redis.conf keeps a restarted instance from serving too early. Start the \
+             instances with cfgserver run, which needs no file. To give up the protection instead, {TURN_OFF_FIRST}"
         ));
     }
     if !group.manages_minimum() {

@@ -125,6 +125,12 @@ pub struct StateHeader {
 }
 
 impl State {
+    /// Whether the cluster has ever had more than one node. One that was restored or recovered may have.
+    pub fn has_had_several_nodes(&self) -> bool {
+        let header = self.header();
+        header.nodes.len() > 1 || !header.removed.is_empty() || header.generation > 0
+    }
+
     pub fn header(&self) -> &StateHeader {
         &self.header
     }

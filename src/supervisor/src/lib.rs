@@ -89,11 +89,15 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
     let (clock, tasks, health) = (Clock::start(), Tasks::default(), Health::default());
     let mut signals = Signals::new()?;
     let (primary, forwarded) = watch::channel(None);
-    let listen = |address| net::listen(address).with_context(|| format!("cannot listen on {address}"));
-    if let Some(listener) = config.http_listen.map(listen).transpose()? {
+    let listening = async { anyhow::Ok((listen(config.http_listen).await?, listen(config.primary_listen).await?)) };
+    let (http_listener, primary_listener) = tokio::select! {
+        () = signals.stop() => return Ok(0),
+        listeners = listening => listeners?,
+    };
+    if let Some(listener) = http_listener {
         tasks.spawn("health", health.clone().serve(listener, tasks.clone()));
     }
-    if let Some(listener) = config.primary_listen.map(listen).transpose()? {
+    if let Some(listener) = primary_listener {
         let forwarding = forward::serve(listener, forwarded, config.connections_max, tasks.clone());
         tasks.spawn("forward", forwarding);
     }
@@ -139,6 +143,14 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         tracing::warn!(target: LOG, %error, "cannot remove the append-only copy of the snapshot");
     }
     Ok(exit.code)
+}
+
+async fn listen(address: Option<SocketAddr>) -> anyhow::Result<Option<net::Listener>> {
+    let Some(address) = address else { return Ok(None) };
+    let listener = net::listen_when_assigned(address)
+        .await
+        .with_context(|| format!("cannot listen on {address}"))?;
+    Ok(Some(listener))
 }
 
 async fn sleep_ms(ms: DurationMs) {

@@ -4,7 +4,7 @@
 mod earlier_nodes;
 mod missing_group;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use cfgserver_io::clock::Clock;
 use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, StartReport, StartRole};
 use tokio::sync::{Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use tracing::warn;
 use crate::group::{Group, Member, identify};
 use crate::health::Health;
 use crate::instance::{Instance, is_auth_error};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, needs_supervision};
 use crate::{LOG, RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 200;
@@ -83,6 +83,13 @@ impl Startup<'_, '_> {
         if !self.is_configured {
             self.nodes.enable_host_names(&self.config.name).await?;
             self.nodes.apply_settings().await?;
+            for (name, value) in &self.config.settings {
+                if needs_supervision(self.config, name) {
+                    // This request shows the nodes that the group is under `cfgserver run`. Its answer predates the setting.
+                    self.nodes.start_role(&me).await?;
+                    self.nodes.set(&[name, value]).await.context("cannot apply --set")?;
+                }
+            }
             self.is_configured = true;
         }
         let role = match self.ask_leader(&me, &group).await? {

@@ -54,6 +54,8 @@ pub(crate) struct Design {
     pub(crate) protects_writes: bool,
     /// Its instances run under `cfgserver run`, and its client writes through their forwarders.
     pub(crate) is_supervised: bool,
+    /// The group has `config-rewrite no`, so its instances restart with the files that they were first given.
+    pub(crate) keeps_files: bool,
 }
 
 const fn design(name: &'static str, release: Release, size: usize) -> Design {
@@ -69,6 +71,7 @@ const fn design(name: &'static str, release: Release, size: usize) -> Design {
         has_own_timings: false,
         protects_writes: false,
         is_supervised: false,
+        keeps_files: false,
     }
 }
 
@@ -111,6 +114,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
         is_secret: true,
         has_tls: true,
         is_supervised: true,
+        keeps_files: true,
         ..design("vault", Release::Redis7, 2)
     },
     Design {

@@ -269,6 +269,10 @@ impl Fleet {
             let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
             settings.extend(design::OWN_TIMINGS.map(|(name, ms)| (name.to_owned(), ms.to_string())));
         }
+        for design in DESIGNS.iter().filter(|design| design.keeps_files) {
+            let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
+            settings.insert("config-rewrite".to_owned(), "\"no\"".to_owned());
+        }
         for design in DESIGNS.iter().filter(|design| design.protects_writes) {
             let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
             settings.insert(CONFIRMING_REPLICAS.to_owned(), "1".to_owned());

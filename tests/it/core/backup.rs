@@ -248,3 +248,18 @@ fn a_node_gets_another_address_and_stays_a_member() {
         cluster.nodes[follower].primary_of("beta") == 12
     });
 }
+
+#[test]
+fn a_backup_that_fails_leaves_the_previous_file() {
+    let lab = Lab::bare();
+    let mut node = Node::alone(&lab);
+    let file = lab.folder().join("cluster.backup");
+    fs::write(&file, "older").unwrap();
+    let command = ["backup", "--output", file.to_str().unwrap()];
+    assert!(matches!(node.run(&command), (0, _)));
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    node.kill();
+    assert!(matches!(node.run(&command), (1, _)));
+    let (code, text) = restore(&file, &lab.folder().join("restored"), &[]);
+    assert_eq!(code, 0, "{text}");
+}

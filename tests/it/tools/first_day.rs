@@ -328,3 +328,49 @@ fn bash_completes_the_names_of_groups_and_settings_and_expands_none() {
     );
     assert_eq!(complete(&["group", "sh"]).trim(), "show");
 }
+
+#[test]
+fn the_resync_of_an_append_only_instance_is_in_the_plan_of_its_drain() {
+    let Some(lab) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&lab, 1);
+    let mut group = Group::start(&lab, "alpha", 0);
+    let source = format!("replicaof 127.0.0.1 {}", group.members[0].port);
+    let options = [
+        &source,
+        "appendonly yes",
+        "bind 127.0.0.1 127.0.0.2",
+        "replica-announce-ip 127.0.0.2",
+    ];
+    group.members.push(Redis::start(&lab, &options));
+    cluster.monitor(&group, 30_000);
+    let (code, text) = cluster.nodes[0].run(&["drain", "127.0.0.2", "--dry-run"]);
+    assert!(
+        code == 0 && text.contains("1 instance needs a full resync after the reboot"),
+        "{code}: {text}"
+    );
+}
+
+#[test]
+fn the_owner_of_the_data_needs_no_password_before_or_after_importing_one() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let redis = Redis::start(&lab, &[]);
+    expect(&node, &["user", "protect-local"], 0, &[]);
+    let file = lab.folder().join("sentinel.conf");
+    fs::write(
+        &file,
+        format!(
+            "requirepass for-clients\nsentinel monitor orders 127.0.0.1 {} 1\n",
+            redis.port
+        ),
+    )
+    .unwrap();
+    let import = ["import", file.to_str().unwrap(), "--apply"];
+    expect(&node, &import, 0, &["Done."]);
+    assert!(node.call(&["SENTINEL", "MASTERS"]).is_error());
+    let change = ["group", "set", "orders", "config-rewrite=no"];
+    expect(&node, &change, 0, &[]);
+    node.hide_local_key();
+    expect(&node, &change, 1, &["requires a password"]);
+    expect(&node, &import, 0, &[]);
+}

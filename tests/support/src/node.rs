@@ -295,6 +295,17 @@ impl Node {
         &self.log
     }
 
+    /// Runs a command of the command line against this node. Returns its exit code and output.
+    pub fn run(&self, arguments: &[&str]) -> (i32, String) {
+        let address = self.address().to_string();
+        shown(&cfgserver().args(arguments).args(["--node", &address]).output().unwrap())
+    }
+
+    /// Until the node restarts, commands need a password as if they ran under another account.
+    pub fn hide_local_key(&self) {
+        std::fs::remove_file(self.folder().join("CFGSERVER.local-key")).unwrap();
+    }
+
     /// Everything that the node logged, over all its starts.
     pub fn log_text(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()

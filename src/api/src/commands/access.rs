@@ -23,8 +23,6 @@ pub(super) struct Access {
     login: AuthState,
     /// Whether the client is on this node's machine.
     is_local: bool,
-    /// Whether the client has proven that it can read this node's data directory.
-    pub(super) has_local_key: bool,
     /// The ACL users from which `login` and `allowed` were derived.
     users: Option<Arc<Users>>,
     /// Cache of commands that are permitted with any arguments. Most clients send only two or
@@ -132,6 +130,7 @@ impl Session {
         if !self.access.allowed.iter().any(|known| std::ptr::eq(*known, spec)) {
             let users = view.state.users();
             let user = match &self.access.login {
+                AuthState::DataOwner => return Ok(()),
                 AuthState::Required if spec.needs_no_login() => return Ok(()),
                 AuthState::Required => return Err(Forbidden::Refused(Reply::error(errors::LOGIN_REQUIRED))),
                 AuthState::Unsettled => Some(users.default_user().as_ref()),
@@ -168,7 +167,7 @@ impl Session {
     /// Whether the client has not authenticated with a password, and is not trusted for being on this machine either.
     pub fn is_untrusted(&self, state: &State) -> bool {
         let needs_key = state.header().shared.protect_local;
-        let is_trusted_here = self.access.is_local && (self.access.has_local_key || !needs_key);
+        let is_trusted_here = self.access.is_local && (self.access.login == AuthState::DataOwner || !needs_key);
         !is_trusted_here && !self.access.login.is_password_authenticated()
     }
 
@@ -180,7 +179,7 @@ impl Session {
 
     /// Whether the client has a user, as every client has if the default user needs no password.
     pub(super) fn is_logged_in(&self) -> bool {
-        matches!(self.access.login, AuthState::User(_))
+        matches!(self.access.login, AuthState::User(_) | AuthState::DataOwner)
     }
 
     /// Whether the client has proven a password. A user without passwords accepts any.
@@ -197,7 +196,12 @@ impl Session {
     /// whether the client is untrusted.
     pub fn audience(&self, state: &State) -> (String, bool) {
         // Replies on the legacy proxy port contain no user names, so all its clients share the empty name.
-        let user = self.login().map_or("", AuthState::user_name);
+        let user = match self.login() {
+            None => "",
+            // No user name contains a space.
+            Some(AuthState::DataOwner) => "data owner",
+            Some(login) => login.user_name(),
+        };
         (user.to_owned(), self.is_untrusted(state))
     }
 
@@ -213,7 +217,7 @@ impl Session {
             now,
         );
         deputy.access.login = self.access.login.clone();
-        (deputy.access.is_local, deputy.access.has_local_key) = (self.access.is_local, self.access.has_local_key);
+        deputy.access.is_local = self.access.is_local;
         deputy
     }
 

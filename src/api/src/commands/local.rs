@@ -1,7 +1,7 @@
-//! CFG LOCAL: with `protect-local`, a client on the node's host is trusted once it proves that it can read the node's data directory.
+//! CFG LOCAL: a client on the node's host needs no password once it proves that it can read the node's data directory.
 
 use bytes::Bytes;
-use cfgserver_model::access::PasswordHash;
+use cfgserver_model::access::{AuthState, PasswordHash};
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
@@ -13,8 +13,9 @@ pub(super) fn local(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> R
     let known = view.files.local_key().zip(session.local_ends());
     match &args[2..] {
         [] => {
-            // A node that has not caught up may not know the setting yet.
-            let is_needed = view.state.header().shared.protect_local || !view.node.ready;
+            // A node that has not caught up may not know the setting or the users yet.
+            let is_needed =
+                view.state.header().shared.protect_local || !view.state.users().is_empty() || !view.node.ready;
             let dir = known.filter(|_| is_needed).map(|((dir, _), _)| dir);
             Ok(Effect::Reply(dir.map_or(Reply::Null, Reply::bulk)))
         }
@@ -24,7 +25,7 @@ pub(super) fn local(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> R
             if !given.is_some_and(|given| given.is_among(expected.as_slice())) {
                 return Err(Reply::error(errors::WRONG_LOCAL_PROOF));
             }
-            session.access.has_local_key = true;
+            session.log_in(AuthState::DataOwner);
             Ok(Effect::Reply(Reply::OK))
         }
         _ => Err(errors::arity("cfg|local")),

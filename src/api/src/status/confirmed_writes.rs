@@ -91,7 +91,8 @@ fn degraded(group: &Group, record: &Durability, awaited: &[String], denying: &[S
         .iter()
         .filter(|(address, member)| member.quarantine.is_none() && !record.fences.contains_key(address));
     let unfenced = Vec::from_iter(unfenced.map(|(address, _)| address.to_string()));
-    let unfenced = (!unfenced.is_empty()).then(|| format!("{} would not start fenced yet", unfenced.join(", ")));
+    let unfenced = (group.config.rewrites_config && !unfenced.is_empty())
+        .then(|| format!("{} would not start fenced yet", unfenced.join(", ")));
     Vec::from_iter(lowered.into_iter().chain(waits).chain(ends).chain(unfenced)).join("; ")
 }
 

@@ -232,6 +232,7 @@ impl<'a> GroupIssues<'a> {
         let mut unknowns = with_health(groups, GroupHealth::Unknown);
         unknowns.retain(|row| !troubled.contains(row.name.as_str()));
         let mut problems = Vec::from_iter(self.instances_down(sources, hosts));
+        problems.extend(incidents(IncidentKind::IgnoredPassword));
         problems.extend(incidents(IncidentKind::CannotRejoin));
         problems.extend(incidents(IncidentKind::ReplicaStuck));
         problems.extend(one_copy(one_copies));

@@ -23,6 +23,7 @@ pub(super) enum IncidentKind {
     PrimarySilent,
     PrimaryLoading,
     WritesToReplica,
+    IgnoredPassword,
     CannotRejoin,
     ReplicaStuck,
     MissingUsers,
@@ -47,6 +48,10 @@ impl IncidentKind {
             Self::WritesToReplica => (
                 "writes-to-replica",
                 ["is a replica that receives writes", "are replicas that receive writes"],
+            ),
+            Self::IgnoredPassword => (
+                "password-ignored",
+                ["ignores its requirepass", "ignore their requirepass"],
             ),
             Self::CannotRejoin => (
                 "cannot-rejoin",
@@ -109,6 +114,7 @@ impl<'a> Incident<'a> {
             let kind = match fault {
                 SetupFault::Refuses(ConnectionRefusal::MaxClients) if refuses_clients(seen.get(address)) => continue,
                 SetupFault::Refuses(_) => IncidentKind::RefusesNodes,
+                SetupFault::IgnoredPassword { .. } => IncidentKind::IgnoredPassword,
                 _ => IncidentKind::CannotRejoin,
             };
             add(kind, Some(*address), format!("of {name} {}", fault.describe(name)));
@@ -180,7 +186,8 @@ impl<'a> Incident<'a> {
         for (address, error) in group.unsaved_members() {
             let fault = SetupFault::UnwritableConfigFile(error.to_owned());
             let text = format!(
-                "of {name} {}, and then save the role: cfgserver group add --check-rewrite {} {address}",
+                "of {name} {0}, and then save the role: cfgserver group add --check-rewrite {1} {address}. If another tool owns the file: \
+                 cfgserver group set {1} config-rewrite=no",
                 fault.describe(name),
                 shell::operand(name)
             );

@@ -197,7 +197,13 @@ fn taken_http_port(all: &BTreeMap<NodeId, NodeWarnings>) -> Option<Finding> {
 /// How to report one complaint: its kind, a predicate, a text suffix, and the singular and plural
 /// verb phrases.
 type ComplaintRule = (&'static str, fn(&NodeWarnings) -> bool, &'static str, [&'static str; 2]);
-const COMPLAINT_RULES: [ComplaintRule; 7] = [
+const COMPLAINT_RULES: [ComplaintRule; 8] = [
+    (
+        "started-alone",
+        |told| told.started_alone,
+        NodeWarnings::STARTED_ALONE,
+        ["is a cluster of one", "are clusters of one"],
+    ),
     (
         "leader-stuck",
         |told| told.stuck_leader,

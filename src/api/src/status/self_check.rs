@@ -84,7 +84,7 @@ impl SelfCheck {
             stuck_leader: self
                 .stuck_since
                 .is_some_and(|since| now.since(since) >= STUCK_LEADER_MS),
-            taken_http_port: None,
+            ..NodeWarnings::default()
         }
     }
 

@@ -61,11 +61,13 @@ pub fn run(import: &ImportJob) -> anyhow::Result<u8> {
 async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     let source = read_source(import).await?;
     let mut to = import.to.clone();
-    if to.login.user.is_empty() && to.login.password.is_none() {
+    let mut node = NodeClient::connect_any(&to).await?;
+    let has_login = !to.login.user.is_empty() || to.login.password.is_some();
+    if !has_login && source.required_password.is_some() && demands_password(&mut node).await? {
         // Try the source's `requirepass`: an earlier import may have made it the cluster's password.
         to.login.password.clone_from(&source.required_password);
+        node = NodeClient::connect_any(&to).await?;
     }
-    let mut node = NodeClient::connect_any(&to).await?;
     let present = node.look().await?;
     let mut plan = make_plan(import, &source, &present);
     if !source.users.is_empty() && import.options.users != UserImportPolicy::Skip {
@@ -142,6 +144,11 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     // Set the users last: afterwards this connection may no longer be allowed to query the cluster.
     let failed = failed + node.set_users(&plan.users).await?;
     finish(failed, &again)
+}
+
+async fn demands_password(node: &mut NodeClient) -> anyhow::Result<bool> {
+    let reply = node.query_optional(&["PING"], CALL_TIMEOUT).await?;
+    Ok(reply.is_err_and(|refusal| ErrorReplyKind::of(&refusal).requires_auth()))
 }
 
 /// Explains why a plan has no groups.

@@ -117,7 +117,7 @@ pub enum ResumedRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigFile {
     Rewrite,
-    /// The file has a start fence, which a rewrite would remove.
+    /// The file has a start fence, which a rewrite would remove, or another tool owns it.
     Keep,
 }
 

@@ -246,7 +246,8 @@ pub(super) async fn send_order(
         }
         may_write
     };
-    let file = if group.manages_minimum() && group.members.contains_key(&address) {
+    let is_fenced = group.manages_minimum() && group.members.contains_key(&address);
+    let file = if is_fenced || !group.config.rewrites_config {
         ConfigFile::Keep
     } else {
         ConfigFile::Rewrite

@@ -105,7 +105,7 @@ async fn try_rewrite(
             .get(&address)
             .is_some_and(|member| member.quarantine.is_none());
         let is_managed = group.config.mode == GroupMode::Manage && !group.manages_minimum() && group.failover.is_none();
-        is_member && is_managed && info.config_file.is_some() && !info.loading
+        is_member && is_managed && group.config.rewrites_config && info.config_file.is_some() && !info.loading
     };
     let is_overdue = group.failed_rewrites.contains_key(&info.run_id);
     if !is_desired(&context.state(), info) || has_loaded_modules(&sighting.info_text()) && !is_overdue {

@@ -16,6 +16,9 @@ const COMMIT_ATTEMPTS: usize = 5;
 /// Returns whether a change of settings may rewrite an instance's file. One that could not save its fence has none to lose.
 pub(super) fn file_of(context: &dyn LeaderContext, group: GroupId, address: Address) -> ConfigFile {
     let state = context.state();
+    if state.group(group).is_some_and(|group| !group.config.rewrites_config) {
+        return ConfigFile::Keep;
+    }
     let group = state.group(group).filter(|group| group.members.contains_key(&address));
     match group.and_then(|group| group.active_durability()) {
         Some(record) if record.fences.get(&address).is_none_or(|fence| fence.is_saved) => ConfigFile::Keep,

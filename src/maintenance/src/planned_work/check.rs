@@ -238,11 +238,29 @@ impl DrainCheck<'_> {
         let next = next
             .filter(|next| copies.contains(next))
             .or_else(|| copies.first().copied());
+        let mut needs_backlog = false;
+        for address in here {
+            if !up(&address) {
+                needs_backlog = true;
+            } else if let Some(why) = self.unavoidable_resync(group, address) {
+                self.plan
+                    .full_resyncs
+                    .push((address.to_string(), format!("{why} ({})", group.name)));
+            } else {
+                needs_backlog = true;
+                self.restart(group, address, seen);
+            }
+            if up(&address)
+                && let Some(info) = &seen[&address].last_info
+            {
+                self.plan.data_bytes += info.memory.used;
+            }
+        }
         if let Some(next) = next {
             self.next_primary(group, (next, copies.len() as u64), seen);
-        }
-        for address in here.into_iter().filter(up) {
-            self.restart(group, address, seen);
+            if needs_backlog {
+                self.backlog(group, (next, copies.len() as u64), seen);
+            }
         }
         self.copies.insert(group.id, copies);
     }
@@ -285,8 +303,7 @@ impl DrainCheck<'_> {
         }
     }
 
-    /// Checks that the next primary will accept writes while the host is away, and that its backlog
-    /// will cover that time.
+    /// Checks that the next primary will accept writes while the host is away.
     fn next_primary(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
         let Some(settings) = self.settings.get(&next) else {
             return self.unread_settings(group, (next, copies), seen);
@@ -301,6 +318,13 @@ impl DrainCheck<'_> {
         if let Some(why) = found.filter(|found| *found == PromotionRisk::SnapshotFailed && settings.saves) {
             self.note(DrainBlockerKind::FailedSnapshot, &group.name, format!("{next} {why}"));
         }
+    }
+
+    /// Checks that the backlog of the next primary will cover the time that the host is away.
+    fn backlog(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
+        let Some(settings) = self.settings.get(&next) else {
+            return;
+        };
         let Some(lasts_ms) = self.backlog_ms(group, settings, copies, seen) else {
             return;
         };
@@ -350,22 +374,29 @@ impl DrainCheck<'_> {
         full_ms.into_iter().chain(freed_ms).min()
     }
 
-    /// Adds a blocker if an instance would need a full resync after a restart.
+    /// Returns why an instance needs a full resync after every restart. That is the price of how it is meant to run, so it blocks nothing.
+    fn unavoidable_resync(&self, group: &Group, address: Address) -> Option<&'static str> {
+        let settings = self.settings.get(&address)?;
+        if settings.appends {
+            Some("uses an append-only file, which does not preserve the replication offset")
+        } else if !settings.saves {
+            Some("saves no snapshots, which would preserve the replication offset")
+        } else if !group.config.rewrites_config && !group.is_supervised {
+            Some("restarts in the role that its file gives it, because config-rewrite is off")
+        } else {
+            None
+        }
+    }
+
+    /// Adds a blocker if an instance with snapshots may still need a full resync after a restart.
     fn restart(&mut self, group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) {
-        let sighting = seen.get(&address);
-        let info = sighting.and_then(|sighting| sighting.last_info.as_ref());
         let lacks_file = |sighting: &Sighting| info_field(&sighting.info_text(), "config_file") == Some("");
-        self.plan.data_bytes += info.map_or(0, |info| info.memory.used);
-        let why = match self.settings.get(&address) {
-            None => "its settings cannot be read",
-            Some(settings) if settings.appends => {
-                "uses an append-only file, which does not preserve the replication offset"
-            }
-            Some(settings) if !settings.saves => "saves no snapshots, which would preserve the replication offset",
-            Some(_) if sighting.is_some_and(lacks_file) => {
-                "has no configuration file, so it forgets its primary on restart"
-            }
-            Some(_) => return,
+        let why = if !self.settings.contains_key(&address) {
+            "its settings cannot be read"
+        } else if !group.is_supervised && seen.get(&address).is_some_and(lacks_file) {
+            "has no configuration file, so it forgets its primary on restart"
+        } else {
+            return;
         };
         self.note(DrainBlockerKind::FullCopies, address, format!("{why} ({})", group.name));
     }

@@ -49,6 +49,9 @@ pub struct DrainPlan {
     pub backlog_ms: Option<DurationMs>,
     /// Memory used by the instances on the hosts, which is what full resyncs would transfer.
     pub data_bytes: u64,
+    /// The instances that need a full resync after any restart, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub full_resyncs: Vec<(String, String)>,
     /// The plan as text, if added later. The reply to `CFG DRAIN` omits it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<String>,
@@ -96,7 +99,7 @@ pub enum DrainBlockerKind {
     NoReadReplica,
     /// The primary's Redis version cannot pause writes during the switchover.
     OldRedis,
-    /// An instance would need a full resync when it returns.
+    /// An instance would need a full resync when it returns, which a setting could avoid.
     FullCopies,
 }
 
@@ -260,6 +263,18 @@ impl DrainPlan {
             lines.push(format!(
                 "  {} no healthy replica until the host is back",
                 count_have(self.one_copy_shards, "shard")
+            ));
+        }
+        if let Some((address, why)) = self.full_resyncs.first() {
+            let number = self.full_resyncs.len() as u64;
+            let size = match format_large_size(self.data_bytes) {
+                Some(size) if number == self.instances => format!(" ({size})"),
+                _ => String::new(),
+            };
+            let example = if number > 1 { "for example, " } else { "" };
+            lines.push(format!(
+                "  {} a full resync after the reboot{size}: {example}{address} {why}",
+                count_with_verb(number, "instance", ["needs", "need"])
             ));
         }
         if let Some(ms) = self.backlog_ms {

@@ -15,6 +15,8 @@ pub enum AuthState {
     Required,
     /// Acts as this user.
     User(UserIdentity),
+    /// Has proven that it can read the node's data directory. No rule restricts it, because it could reset any password.
+    DataOwner,
     /// The connection's user has been deleted.
     Deleted,
 }
@@ -63,7 +65,7 @@ impl AuthState {
     pub fn user_name(&self) -> &str {
         match self {
             Self::User(identity) => identity.name.as_str(),
-            Self::Unsettled | Self::Required | Self::Deleted => UserName::DEFAULT,
+            Self::Unsettled | Self::Required | Self::DataOwner | Self::Deleted => UserName::DEFAULT,
         }
     }
 
@@ -82,6 +84,7 @@ impl AuthState {
     ) -> bool {
         let user = match self {
             Self::User(identity) => identity.user(users),
+            Self::DataOwner => return true,
             Self::Deleted => None,
             Self::Unsettled | Self::Required if users.default_user().is_open() => Some(users.default_user().as_ref()),
             // The client may have subscribed before the node learned that a password is required.

@@ -70,6 +70,13 @@ pub struct GroupConfig {
     /// [`GroupConfig::effective_busy_down_after_ms`] returns the effective value.
     #[serde(skip_serializing_if = "is_default")]
     pub busy_down_after_ms: u64,
+    /// Whether the nodes send `CONFIG REWRITE`. If not, another tool owns the instances' files.
+    #[serde(skip_serializing_if = "is_true")]
+    pub rewrites_config: bool,
+}
+
+fn is_true(value: &bool) -> bool {
+    *value
 }
 
 fn is_default_wait(ms: &Option<u64>) -> bool {
@@ -150,6 +157,7 @@ impl Default for GroupConfig {
             accept_loss_after_ms: Some(Self::ACCEPT_LOSS_AFTER_MS),
             confirming_replicas: 0,
             busy_down_after_ms: 0,
+            rewrites_config: true,
         }
     }
 }
@@ -209,4 +217,6 @@ pub enum Setting {
     ConfirmingReplicas(u32),
     /// `busy-down-after-milliseconds` (cfgserver extension)
     BusyDownAfterMs(u64),
+    /// `config-rewrite` (cfgserver extension)
+    ConfigRewrite(bool),
 }

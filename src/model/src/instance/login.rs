@@ -21,6 +21,8 @@ pub struct InstanceConnectInfo {
     /// The name that the instance's certificate must have, empty for any; `None` for a plaintext
     /// connection.
     pub tls_name: Option<String>,
+    /// Whether the instance may be sent `CONFIG REWRITE`.
+    pub rewrites_config: bool,
 }
 
 impl InstanceConnectInfo {
@@ -33,6 +35,7 @@ impl InstanceConnectInfo {
             other_password: config.other_auth_pass.to_string(),
             renamed: config.renamed.clone(),
             tls_name: config.tls.then(|| config.tls_name.clone()),
+            rewrites_config: config.rewrites_config,
         }
     }
 

@@ -39,6 +39,11 @@ impl RequiredCommand {
     );
     /// Redis before 6.2 has no FAILOVER, and cfgserver does not need it there.
     pub const FAILOVER: Self = Self::new("FAILOVER", "FAILOVER ABORT", None);
+    pub const CONFIG_REWRITE: Self = Self::new(
+        "CONFIG REWRITE",
+        "CONFIG REWRITE",
+        Some("a restarted instance comes back in its former role"),
+    );
     pub const CONFIG_SET: Self = Self::new(
         "CONFIG SET",
         "CONFIG SET timeout 0",
@@ -61,11 +66,7 @@ impl RequiredCommand {
             "CLIENT KILL ID 0",
             Some("clients stay connected to a primary that was replaced"),
         ),
-        Self::new(
-            "CONFIG REWRITE",
-            "CONFIG REWRITE",
-            Some("a restarted instance comes back in its former role"),
-        ),
+        Self::CONFIG_REWRITE,
         Self::CONFIG_SET,
         Self::CONFIG_GET,
         Self::new("CLIENT UNPAUSE", "CLIENT UNPAUSE", None),

@@ -20,8 +20,8 @@ pub struct InstanceSetup {
     pub refusal: Option<ConnectionRefusal>,
     /// The instance's users; `None` if they were not queried or may not be read.
     pub users: Option<InstanceUsers>,
-    /// Whether `requirepass` is set.
-    pub has_password: bool,
+    /// `requirepass`, if it is set.
+    pub password: Option<PasswordHash>,
     /// How the instance logs in to its primary; `None` if that is unknown.
     pub login: Option<ReplicationLogin>,
     /// The lower limit in `client-output-buffer-limit replica`; `None` if it is unknown or there is none.
@@ -53,6 +53,11 @@ pub enum SetupFault {
     Login {
         fault: LoginFault,
         source: Address,
+    },
+    /// The rules of the default user override `requirepass`.
+    IgnoredPassword {
+        /// Whether the instance serves clients without any password.
+        is_open: bool,
     },
     /// These users of the primary have fewer rights here.
     FewerRights(Vec<String>),
@@ -94,7 +99,9 @@ impl InstanceSetup {
         Self {
             refusal: None,
             users: users.or(only_password.map(InstanceUsers::with_password)),
-            has_password: password.is_some_and(|password| !password.is_empty()),
+            password: password
+                .filter(|password| !password.is_empty())
+                .map(|password| PasswordHash::of(password.as_bytes())),
             login: login.filter(|_| !logs_in_by_certificate),
             replica_buffer_bytes: buffers.and_then(replica_buffer_bytes),
         }
@@ -108,13 +115,27 @@ impl InstanceSetup {
         own.with_fewer_rights(wanted).map(str::to_owned).collect()
     }
 
+    /// Returns the fault of a `requirepass` that is not in force. A default user that is turned off needs none.
+    pub fn ignored_password(&self) -> Option<SetupFault> {
+        let password = self.password.as_ref()?;
+        let users = self.users.as_ref()?;
+        let is_open = users.allows_unauthenticated();
+        let has_another =
+            users.has(InstanceUsers::DEFAULT_USER) && users.rejects(InstanceUsers::DEFAULT_USER, password);
+        (is_open || has_another).then_some(SetupFault::IgnoredPassword { is_open })
+    }
+
     /// Returns why this instance is known to be unable to log in to `source`.
     fn login_fault_at(&self, source: &Self) -> Option<LoginFault> {
         let login = self.login.as_ref()?;
+        // The source is at fault if it rejects its own `requirepass`.
+        if login.user.is_empty() && login.password == source.password && source.ignored_password().is_some() {
+            return None;
+        }
         match &source.users {
             Some(users) => login.fault_at(users),
             // The default user may have further passwords, so only a missing one is certain to fail.
-            None => (source.has_password && login.password.is_none()).then_some(LoginFault::Missing),
+            None => (source.password.is_some() && login.password.is_none()).then_some(LoginFault::Missing),
         }
     }
 }
@@ -167,7 +188,7 @@ impl ReplicationLogin {
 }
 
 impl SetupFault {
-    /// Returns the members that refuse the nodes, or could not replicate from a member that is the primary or may become it.
+    /// Returns the members that refuse the nodes, ignore their password, or could not replicate from a member that is the primary or may become it.
     pub fn of_access(
         group: &Group,
         seen: &BTreeMap<Address, Sighting>,
@@ -181,6 +202,8 @@ impl SetupFault {
             let checked = setups.get(address).and_then(|setup| setup.refusal);
             if let Some(refusal) = seen.get(address).and_then(Sighting::refusal).or(checked) {
                 faults.push((*address, Self::Refuses(refusal)));
+            } else if let Some(fault) = setups.get(address).and_then(|setup| setup.ignored_password()) {
+                faults.push((*address, fault));
             } else if let Some(fault) = Self::of_login(group, *address, setups) {
                 faults.push((*address, fault));
             }
@@ -241,7 +264,7 @@ impl SetupFault {
         for (address, sighting) in seen {
             let Some(info) = &sighting.last_info else { continue };
             // Other servers than Redis and Valkey may not report their file.
-            if info.config_file.is_none() && info.run_id.is_real() {
+            if group.config.rewrites_config && info.config_file.is_none() && info.run_id.is_real() {
                 faults.push((*address, Self::NoConfigFile));
             }
             if sighting.is_ephemeral() == Some(true) {
@@ -287,6 +310,14 @@ impl SetupFault {
                     LoginFault::Unneeded => ("it has masterauth, but that instance has no password", "Clear masterauth"),
                 };
                 format!("cannot log in to {source} as its replica: {why}. {remedy} in its redis.conf {AT_ONCE}")
+            }
+            Self::IgnoredPassword { is_open } => {
+                let effect = if *is_open { "serves clients without a password" } else { "demands another password" };
+                format!(
+                    "has a requirepass that is not in force, and {effect}: a line \"user default\", which CONFIG REWRITE adds, or an ACL \
+                     file overrides it. Send \"ACL SETUSER default resetpass >PASSWORD\" and correct that line, or make requirepass \
+                     match it"
+                )
             }
             Self::FewerRights(users) => format!(
                 "gives fewer rights than the primary to {}, so commands would be denied after a failover. Compare ACL LIST on both, and \
@@ -400,6 +431,21 @@ mod tests {
         }
         let by_certificate = setup([Some(""), Some(""), Some(""), Some("CN"), None], None);
         assert_eq!(by_certificate.login_fault_at(&rotating), None);
+    }
+
+    #[test]
+    fn a_requirepass_is_ignored_if_the_default_user_is_on_and_does_not_demand_it() {
+        for (requirepass, default, is_open) in [
+            ("new", "user default on nopass +@all".to_owned(), Some(true)),
+            ("new", user("default", &["old"]), Some(false)),
+            ("new", user("default", &["old", "new"]), None),
+            ("new", "user default off -@all".to_owned(), None),
+            ("", user("default", &["old"]), None),
+        ] {
+            let instance = setup([Some(requirepass), Some(""), Some(""), None, None], Some(&[default]));
+            let fault = is_open.map(|is_open| SetupFault::IgnoredPassword { is_open });
+            assert_eq!(instance.ignored_password(), fault, "{instance:?}");
+        }
     }
 
     #[test]

@@ -74,6 +74,11 @@ impl InstanceUsers {
         Self::parse([format!("user {} on {rule}", Self::DEFAULT_USER).as_str()])
     }
 
+    /// Whether this user exists and can authenticate.
+    pub fn has(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
     /// Whether the instance is known to reject this login. Dragonfly lists only the beginning of each hash.
     pub fn rejects(&self, user: &str, password: &PasswordHash) -> bool {
         let matches = |rule: &String| match rule.strip_prefix('#') {

@@ -26,4 +26,14 @@ pub struct NodeWarnings {
     /// The port of `http-listen`, while another program has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub taken_http_port: Option<u16>,
+    /// The node's options name other nodes, but its cluster has never had any.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub started_alone: bool,
+}
+
+impl NodeWarnings {
+    /// Continues "is a cluster of one" with the cause and the remedy.
+    pub const STARTED_ALONE: &str = ", because it was first started before it got its peers or join. To start over, which deletes its groups \
+        and users: stop it, empty its data directory (/var/lib/cfgserver with the package), and start all nodes again. To keep it \
+        instead, remove that option, and add the others with cfgserver node add HOST";
 }

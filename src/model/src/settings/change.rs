@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::{
-    ACCEPT_LOSS_AFTER, AUTH_PASS, AUTH_USER, BUSY_DOWN_AFTER, CLIENT_RECONFIG_SCRIPT, CONFIRMING_REPLICAS, DOWN_AFTER,
-    FAILOVER, FAILOVER_REGION, FAILOVER_TIMEOUT, IDENTITY, MASK, MODE, NOTIFICATION_SCRIPT, OTHER_AUTH_PASS,
-    PARALLEL_SYNCS, QUORUM, REBOOT_DOWN_AFTER, REFUSED_AFTER, RENAME_COMMAND, REPLICAS_LISTED, SettingDisplayValue,
-    SettingSpec, SettingValueKind, TLS, TLS_NAME, find,
+    ACCEPT_LOSS_AFTER, AUTH_PASS, AUTH_USER, BUSY_DOWN_AFTER, CLIENT_RECONFIG_SCRIPT, CONFIG_REWRITE,
+    CONFIRMING_REPLICAS, DOWN_AFTER, FAILOVER, FAILOVER_REGION, FAILOVER_TIMEOUT, IDENTITY, MASK, MODE,
+    NOTIFICATION_SCRIPT, OTHER_AUTH_PASS, PARALLEL_SYNCS, QUORUM, REBOOT_DOWN_AFTER, REFUSED_AFTER, RENAME_COMMAND,
+    REPLICAS_LISTED, SettingDisplayValue, SettingSpec, SettingValueKind, TLS, TLS_NAME, find,
 };
 use crate::{GroupConfig, Setting, Timestamp};
 
@@ -89,6 +89,7 @@ table! {
     ACCEPT_LOSS_AFTER: AcceptLossAfterMs(accept_loss_after_ms),
     CONFIRMING_REPLICAS: ConfirmingReplicas(confirming_replicas),
     BUSY_DOWN_AFTER: BusyDownAfterMs(busy_down_after_ms),
+    CONFIG_REWRITE: ConfigRewrite(rewrites_config),
 }
 
 /// Returns the settings in which `config` differs from the defaults.

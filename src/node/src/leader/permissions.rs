@@ -231,10 +231,14 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
     rounds.reschedule(place, now.plus(pause_ms));
 }
 
-/// Whether a member could not log in to another, or lacks users or rights of the primary.
+/// Whether a member ignores its password, could not log in to another, or lacks users or rights of the primary.
 fn setups_differ(board: &Board, group: &Group) -> bool {
     let setups = board.setups(group);
     let cannot_log_in = |address: &Address| SetupFault::of_login(group, *address, &setups).is_some();
     let lacks_rights = !SetupFault::of_rights(group, &board.of_members(group), &setups).is_empty();
-    lacks_rights || group.members.keys().any(cannot_log_in) || !board.lacking_logins(group).is_empty()
+    let ignores_password = setups.values().any(|setup| setup.ignored_password().is_some());
+    lacks_rights
+        || ignores_password
+        || group.members.keys().any(cannot_log_in)
+        || !board.lacking_logins(group).is_empty()
 }

@@ -33,7 +33,9 @@ pub async fn check_access(
     }
     let replies = link.call(&queries, limit).await?;
     let listed = replies.get(InstanceSetup::NAMES.len());
-    let refused = refused_commands(&mut link, limit).await?;
+    let mut required = RequiredCommand::PROBED.to_vec();
+    required.retain(|command| target.rewrites_config || *command != RequiredCommand::CONFIG_REWRITE);
+    let refused = refused_commands(&mut link, &required, limit).await?;
     Ok(refused.map(|refused| InstanceAccess {
         refused,
         setup: InstanceSetup::read(&replies, listed.and_then(read_logins)),
@@ -41,7 +43,11 @@ pub async fn check_access(
     }))
 }
 
-async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec<RequiredCommand>>, LinkError> {
+async fn refused_commands(
+    link: &mut Link,
+    required: &[RequiredCommand],
+    limit: Duration,
+) -> Result<Option<Vec<RequiredCommand>>, LinkError> {
     // Wait for MULTI's reply first: without a transaction, Redis would execute the probed commands.
     let opened = link.call(&[words(RequiredCommand::MULTI)], limit).await?;
     match opened.first() {
@@ -49,9 +55,9 @@ async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec
         Some(RedisReply::Error(text)) if is_refusal(text) => return Ok(Some(vec![RequiredCommand::MULTI])),
         _ => return Ok(None),
     }
-    let trials = RequiredCommand::PROBED.map(words);
+    let trials: Vec<_> = required.iter().copied().map(words).collect();
     let answers = link.call(&trials, limit).await?;
-    let judged = RequiredCommand::PROBED.into_iter().zip(&answers);
+    let judged = required.iter().copied().zip(&answers);
     let mut refused = Vec::new();
     for (permission, answer) in judged {
         match answer {

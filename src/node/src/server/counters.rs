@@ -133,6 +133,7 @@ pub(super) async fn sample(shared: Arc<ServerState>) {
             let mut known = lock(&shared.board.complaints);
             *known = NodeWarnings {
                 taken_http_port: known.taken_http_port,
+                started_alone: known.started_alone,
                 ..complaints
             };
         }

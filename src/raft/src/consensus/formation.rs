@@ -88,7 +88,8 @@ pub(super) fn existing_cluster_conflict(id: Option<NodeId>, address: &str, probe
     let cluster = probed.cluster.as_ref().filter(|_| probed.initialised)?;
     let name = id.map_or(String::new(), |id| format!(" {id}"));
     Some(format!(
-        "this node is empty, but node{name} at {address} already belongs to cluster {cluster}; start a new node with --join and a new id"
+        "this node is empty, but node{name} at {address} already belongs to cluster {cluster}; start a new node with --join and a new id. \
+         If this is meant to be a new cluster, cfgserver status on that host says how to start over"
     ))
 }
 

@@ -12,7 +12,7 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_io::watch;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{InitialDefaults, Node, NodeId, NodeProtection, NodeRole};
+use cfgserver_model::{InitialDefaults, Node, NodeId, NodeProtection, NodeRole, NodeWarnings};
 use futures_util::future::join_all;
 use tracing::{info, warn};
 
@@ -238,6 +238,14 @@ async fn own_identity(options: &StartOptions) -> Result<NodeIdentity, StartError
             longer.save(options.store.as_ref()).await?;
             Ok(longer)
         }
+        Some(identity) if options.bootstrap != RaftBootstrap::Alone && has_no_peers(options)? => {
+            Err(StartError::Refused(format!(
+                "the data directory belongs to node {}, not to node {}. That node is a cluster of one{}",
+                identity.node_id,
+                options.node_id,
+                NodeWarnings::STARTED_ALONE
+            )))
+        }
         Some(identity) => Err(StartError::OtherNode {
             found: identity.node_id,
             asked: options.node_id,
@@ -250,6 +258,12 @@ async fn own_identity(options: &StartOptions) -> Result<NodeIdentity, StartError
             Ok(identity)
         }
     }
+}
+
+/// Whether the data is that of a cluster which has only ever had one node.
+fn has_no_peers(options: &StartOptions) -> Result<bool, StartError> {
+    let loaded = StoredStateMachine::from(options.store.as_ref())?;
+    Ok(loaded.members().len() == 1 && !loaded.state.has_had_several_nodes())
 }
 
 /// Preflight check: probes the nodes in `--peers` or `--join` to see whether this node may start.

@@ -204,7 +204,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|local",
         usage: "[<proof>]",
-        summary: "Proves that a client on the node's host can read its data directory. Used by the command line with protect-local.",
+        summary: "Proves that a client on the node's host can read its data directory. Used by the command line in place of a password.",
         since: "0.7.0",
         flags: &["loading", "stale", "no_auth"],
         run: Plain(local::local),

@@ -50,6 +50,10 @@ pub(crate) fn save_while_disconnected(builder: &mut PlanBuilder<'_>, address: Ad
 /// Returns a member's INFO and the role to which it must return, if its process lacks the fence and can save it now.
 fn unsaved_role(builder: &PlanBuilder<'_>, address: Address) -> Option<(Arc<InstanceInfo>, ResumedRole)> {
     let group = builder.group;
+    if !group.config.rewrites_config {
+        // Only `cfgserver run` permits that together with `confirming-replicas`, and it starts the instance fenced.
+        return None;
+    }
     let record = group.active_durability()?;
     let member = builder.answering(address)?;
     let info = member.info.clone();

@@ -223,7 +223,9 @@ pub(crate) fn barrier(facts: &Facts<'_>, record: &Durability, watch: &Durability
     let primary = last_poll(facts).filter(is_in_force)?;
     // Saving the fence gives the primary a new stream, which would end the protection again.
     let fence = record.fences.get(&facts.group.primary);
-    fence.filter(|fence| fence.process == primary.run_id)?;
+    if facts.group.config.rewrites_config && fence.is_none_or(|fence| fence.process != primary.run_id) {
+        return None;
+    }
     let stays = |address: &Address| {
         let absent_ms = watch.present_at.get(address).map_or(0, |at| facts.now.since(*at));
         let is_ours = facts.group.members.contains_key(address) || facts.input.fleet.joins_at(facts.group.id, *address);

@@ -65,6 +65,7 @@ fn the_time_for_a_busy_primary_and_failed_rewrites_keep_their_bytes() {
     let mut group = cfgserver_model::testing::group();
     let error = "ERR Rewriting config file: Permission denied".into();
     group.config.busy_down_after_ms = 30_000;
+    group.config.rewrites_config = false;
     group.failed_rewrites.insert(run_id('a'), error);
     group.is_supervised = true;
     super::record(&mut book, "group", &group);

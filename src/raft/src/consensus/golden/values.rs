@@ -377,7 +377,7 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::Set {
             name: name("orders"),
-            settings: vec![Setting::BusyDownAfterMs(30_000)],
+            settings: vec![Setting::BusyDownAfterMs(30_000), Setting::ConfigRewrite(false)],
         },
         Command::Rewritten {
             group,

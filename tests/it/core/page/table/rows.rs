@@ -279,6 +279,19 @@ pub(super) const INCIDENTS: &[Incident] = &[
         },
     },
     Incident {
+        name: "requirepass behind an open default user",
+        start: |lab| Some(Scene::start(lab, 1, &[])),
+        accident: |scene| {
+            let mut client = scene.replica().client().unwrap();
+            assert!(client.call(&["CONFIG", "SET", "requirepass", "unused"]).is_ok());
+            assert!(client.call(&["ACL", "SETUSER", "default", "nopass"]).is_ok());
+        },
+        kind: "password-ignored",
+        words: &["requirepass that is not in force", "user default"],
+        on_page: "requirepass that is not in force",
+        remedy: |scene| set(scene.replica(), "requirepass", ""),
+    },
+    Incident {
         name: "replica with too little memory",
         start: |lab| Some(Scene::start(lab, 1, &[])),
         accident: |scene| set(scene.replica(), "maxmemory", "500kb"),
