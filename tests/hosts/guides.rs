@@ -1,12 +1,12 @@
 //! The guides of the first day, typed as they stand.
 //!
 //! `machine` has hosts with the addresses that the pages name, and folders and services of their own. `page` hands out the
-//! commands of a page in their order, and fails when one is left. What the pages say in words, the tests do.
+//! commands of a page in their order, and fails when one is left. What the pages say in words, the tests do. Pages that depend on
+//! systemd are followed by `scripts/lib/machines`.
 
-mod checklist;
+mod daily_tasks;
 mod machine;
 mod page;
-mod plain_hosts;
 mod sentinel;
 mod twemproxy;
 
@@ -23,9 +23,8 @@ pub(crate) const WORD: &str = "--guide";
 /// Long enough for whatever a page promises, on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) const ALL: [(&str, fn()); 4] = [
-    ("checklist", checklist::follow),
-    ("plain-hosts", plain_hosts::follow),
+pub(crate) const ALL: [(&str, fn()); 3] = [
+    ("daily-tasks", daily_tasks::follow),
     ("sentinel", sentinel::follow),
     ("twemproxy", twemproxy::follow),
 ];
