@@ -30,7 +30,7 @@ jobs:
     timeout-minutes: 300
     container:
       image: rust:1.95.0-bookworm
-      # The tests create network namespaces, and keep their files in /dev/shm.
+      # The tests create network namespaces, boot machines with systemd, and keep their files in /dev/shm.
       options: --privileged --init --shm-size 4g
     steps:
       - uses: actions/checkout@v4
@@ -39,7 +39,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/cfgserver
-          key: nightly-${{ matrix.name }}-${{ hashFiles('Cargo.lock', 'scripts/lib/rocksdb', 'scripts/lib/releases') }}
+          key: nightly-${{ matrix.name }}-${{ hashFiles('Cargo.lock', 'scripts/lib/rocksdb', 'scripts/lib/releases', 'scripts/lib/machines') }}
           restore-keys: test-
       - if: matrix.name == 'tests'
         uses: azure/setup-helm@v4

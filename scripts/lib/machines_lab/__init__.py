@@ -1,0 +1,1 @@
+"""Follows the manual on machines with a real systemd. Started by scripts/lib/machines."""
