@@ -63,8 +63,10 @@ const STANDARD_STREAM: &str = "-";
 pub(crate) fn back_up(output: Option<&Path>, key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let output = output.filter(|path| *path != Path::new(STANDARD_STREAM));
     match output {
-        // Renaming would replace a device such as /dev/null.
-        Some(path) if path.exists() && !path.is_file() => bail!("--output {} is not a regular file", path.display()),
+        // Renaming would replace a link, or a device such as /dev/null.
+        Some(path) if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) => {
+            bail!("--output {} is not a regular file", path.display())
+        }
         Some(_) => {}
         None => prepare_standard_output()?,
     }

@@ -53,16 +53,19 @@ impl PendingFile {
     /// Writes `bytes` beside `file`, with the mode and owner of `file`, or of `model` if `file` does not exist. If
     /// `file` is a symbolic link, its target will be replaced.
     pub fn write(file: &Path, bytes: &[u8], model: &Path) -> io::Result<Self> {
-        Self::create(file, bytes, fs::metadata(file).or_else(|_| fs::metadata(model)).ok())
+        Self::create(
+            resolve(file)?,
+            bytes,
+            fs::metadata(file).or_else(|_| fs::metadata(model)).ok(),
+        )
     }
 
-    /// Like [`Self::write`], for a file that only this user may read.
+    /// Like [`Self::write`], for a file that only this user may read. It follows no link, which another account may have planted.
     pub fn write_private(file: &Path, bytes: &[u8]) -> io::Result<Self> {
-        Self::create(file, bytes, None)
+        Self::create(file.to_owned(), bytes, None)
     }
 
-    fn create(file: &Path, bytes: &[u8], permissions: Option<Metadata>) -> io::Result<Self> {
-        let target = resolve(file)?;
+    fn create(target: PathBuf, bytes: &[u8], permissions: Option<Metadata>) -> io::Result<Self> {
         let name = target.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not a file"))?;
         let mut pending = Self {

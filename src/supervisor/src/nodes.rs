@@ -10,7 +10,7 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::{Fields, Info, list};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::settings::{BUSY_DOWN_AFTER, CONFIG_REWRITE, CONFIRMING_REPLICAS};
+use cfgserver_model::settings::{BUSY_DOWN_AFTER, CONFIRMING_REPLICAS};
 use cfgserver_model::{HostPort, StartReport, StartRole};
 use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
@@ -43,13 +43,9 @@ fn is_busy_time((name, value): &(String, String)) -> bool {
     name.eq_ignore_ascii_case(BUSY_DOWN_AFTER.name) && value.parse::<u32>().is_ok()
 }
 
-/// Whether the nodes accept a `--set` only once they know that the group is under `cfgserver run`.
-pub(crate) fn needs_supervision(config: &RunConfig, name: &str) -> bool {
-    let sets_rewrites = config
-        .settings
-        .iter()
-        .any(|(other, _)| other.eq_ignore_ascii_case(CONFIG_REWRITE.name));
-    sets_rewrites && name.eq_ignore_ascii_case(CONFIRMING_REPLICAS.name)
+/// Whether the nodes may refuse a `--set` until they know that the group is under `cfgserver run`. They do with `config-rewrite no`.
+pub(crate) fn may_need_supervision((name, value): &(String, String)) -> bool {
+    name.eq_ignore_ascii_case(CONFIRMING_REPLICAS.name) && value.parse::<u32>().is_ok_and(|replicas| replicas > 0)
 }
 
 /// Returns the names and values of `--set` that are applied before the leader is asked for the role.
@@ -57,7 +53,7 @@ fn required_settings(config: &RunConfig) -> impl Iterator<Item = &str> {
     let required = config
         .settings
         .iter()
-        .filter(|setting @ (name, _)| !is_busy_time(setting) && !needs_supervision(config, name));
+        .filter(|setting| !is_busy_time(setting) && !may_need_supervision(setting));
     required.flat_map(|(name, value)| [name.as_str(), value])
 }
 

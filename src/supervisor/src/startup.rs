@@ -13,7 +13,7 @@ use tracing::warn;
 use crate::group::{Group, Member, identify};
 use crate::health::Health;
 use crate::instance::{Instance, is_auth_error};
-use crate::nodes::{Nodes, needs_supervision};
+use crate::nodes::{Nodes, may_need_supervision};
 use crate::{LOG, RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 200;
@@ -83,10 +83,15 @@ impl Startup<'_, '_> {
         if !self.is_configured {
             self.nodes.enable_host_names(&self.config.name).await?;
             self.nodes.apply_settings().await?;
-            for (name, value) in &self.config.settings {
-                if needs_supervision(self.config, name) {
+            for (name, value) in self
+                .config
+                .settings
+                .iter()
+                .filter(|setting| may_need_supervision(setting))
+            {
+                if self.nodes.set(&[name, value]).await.is_err() {
                     // This request shows the nodes that the group is under `cfgserver run`. Its answer predates the setting.
-                    self.nodes.start_role(&me).await?;
+                    self.ask_leader(&me, &group).await?;
                     self.nodes.set(&[name, value]).await.context("cannot apply --set")?;
                 }
             }

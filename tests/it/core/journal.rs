@@ -26,7 +26,7 @@ fn an_automatic_failover_is_one_warning_and_only_the_journal_gets_priorities() {
     let mut cluster = Cluster::prepare(&lab, 2);
     let stream = stream_of(cluster.nodes[0].log());
     for node in &mut cluster.nodes {
-        let mut command = node.command();
+        let mut command = cfgserver();
         command.env("JOURNAL_STREAM", &stream);
         node.start_with(command);
     }

@@ -52,6 +52,9 @@ fn a_group_whose_files_are_never_rewritten_recovers_from_restarts() {
     group.members.iter_mut().for_each(Redis::kill);
     group.members.iter_mut().for_each(Redis::restart);
     wait_whole(&mut cluster, &group);
+    // The files name the first instance as the primary, and Redis has resynced from it unasked.
+    let (_, lost) = cluster.nodes[0].run(&["lost"]);
+    assert!(lost.contains("restart as a replica of"), "{lost}");
     for index in 0..group.members.len() {
         group.members[index].kill();
         group.members[index].restart();

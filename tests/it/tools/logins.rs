@@ -34,6 +34,7 @@ fn import_and_export_log_in_and_say_what_is_missing() {
     let node = Node::alone(&world);
     monitor(&node, "alpha");
     set_user(&node, "default", &[">door-password"]);
+    node.hide_local_key();
     let place = format!("127.0.0.1:{}", node.port);
     let conf = world.secret("sentinel.conf", "sentinel monitor beta 127.0.0.1 12 1\n");
     let (right, wrong) = (

@@ -233,10 +233,12 @@ impl Simulation {
                 "SENTINEL SET {name} identity {}",
                 self.core.chance.pick(&["strict", "open", "open"])
             ),
-            14 => format!(
-                "SENTINEL SET {name} master-reboot-down-after-period {} quorum {number}",
-                self.core.chance.pick(&[0, 500, 2_000])
-            ),
+            14 => {
+                let (period, rewrites) = *self.core.chance.pick(&[(0, "yes"), (500, "yes"), (2_000, "no")]);
+                format!(
+                    "SENTINEL SET {name} master-reboot-down-after-period {period} quorum {number} config-rewrite {rewrites}"
+                )
+            }
             13 | 15 => "CFG LEADER TRANSFER".to_owned(),
             _ => {
                 let known = self.primary_of(group).map(|who| self.core.fleet.servers[who].address);

@@ -120,8 +120,14 @@ pub(super) fn notes(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Ad
     let remote = record.confirmers.keys().any(is_remote).then_some(
         "replicas in another region confirm writes too: a failover waits if they are unreachable, or if only they have the last writes",
     );
-    let fixed = unseen.into_iter().chain(remote).map(str::to_owned);
-    unsaved.into_iter().chain(fixed).collect()
+    let mut fixed: Vec<&str> = unseen.into_iter().chain(remote).collect();
+    if !group.config.rewrites_config {
+        fixed.push("config-rewrite is off, so the restart of an instance that is not under cfgserver run can lose confirmed writes");
+    }
+    unsaved
+        .into_iter()
+        .chain(fixed.into_iter().map(str::to_owned))
+        .collect()
 }
 
 /// Builds the finding for these groups, each with [`ConfirmedWrites::degraded`].

@@ -9,12 +9,14 @@ use cfgserver_model::NodeId;
 use cfgserver_node::ServeConfig;
 use cfgserver_raft::consensus::NodeIdentity;
 use cfgserver_raft::storage::Store;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::check::ConfigDraft;
 use crate::own_entry::{Candidates, Lookup};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node with data waits for DNS to confirm its id.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn settle(draft: ConfigDraft, store: &dyn Store) -> anyhow::Result<ServeConfig> {
     let Some(candidates) = &draft.candidates else {
@@ -24,28 +26,39 @@ pub(super) async fn settle(draft: ConfigDraft, store: &dyn Store) -> anyhow::Res
         let id = await_network(candidates).await?;
         return draft.with_id(id);
     };
-    ensure!(
-        candidates.entries.contains_key(&identity.node_id),
-        "{}",
-        candidates.mismatch
+    let node = identity.node_id;
+    ensure!(candidates.entries.contains_key(&node), "{}", candidates.mismatch);
+    match tokio::time::timeout(CHECK_TIMEOUT, look_up(candidates)).await {
+        // The start refuses the data of another node.
+        Ok(Ok(Lookup::Found(id))) => return draft.with_id(id),
+        Ok(Ok(Lookup::Missing)) if !draft.config.listen.ip().is_unspecified() => bail!(missing(candidates)),
+        _ => {}
+    }
+    let config = draft.with_id(node)?;
+    warn!(
+        target: "cfgserver::app", node, address = %config.advertise,
+        "node id taken from the data directory: its address does not lead to this host yet"
     );
-    let config = draft.with_id(identity.node_id)?;
-    info!(target: "cfgserver::app", node = config.node_id, address = %config.advertise, "node id taken from the data directory");
     Ok(config)
+}
+
+async fn look_up(candidates: &Candidates) -> anyhow::Result<Lookup> {
+    let candidates = candidates.clone();
+    Ok(tokio::task::spawn_blocking(move || candidates.look_up()).await?)
+}
+
+/// Probably a typo, so the node fails at once. After this kind of error the service is restarted, in case a second interface is late.
+fn missing(candidates: &Candidates) -> io::Error {
+    io::Error::new(io::ErrorKind::AddrNotAvailable, candidates.mismatch.clone())
 }
 
 async fn await_network(candidates: &Candidates) -> anyhow::Result<NodeId> {
     let mut has_waited = false;
     loop {
-        let asked = candidates.clone();
-        let reason = match tokio::task::spawn_blocking(move || asked.look_up()).await? {
+        let reason = match look_up(candidates).await? {
             Lookup::Found(id) => return Ok(id),
             Lookup::NoNetwork(reason) => reason,
-            // Probably a typo, so fail now. With this kind of error the service is restarted, in case a second interface is late.
-            Lookup::Missing => bail!(io::Error::new(
-                io::ErrorKind::AddrNotAvailable,
-                candidates.mismatch.clone()
-            )),
+            Lookup::Missing => bail!(missing(candidates)),
             Lookup::Ambiguous => bail!("{}", candidates.mismatch),
         };
         if !has_waited {

@@ -318,7 +318,12 @@ impl Failover<'_> {
 
     /// Names the members that could not replicate after the switchover, and returns their number.
     fn warn_of_rejoining(&self, group: &GroupStatus) -> usize {
-        let faulty = Vec::from_iter(group.problems.iter().filter(|problem| problem.kind == "cannot-rejoin"));
+        let faulty = Vec::from_iter(
+            group
+                .problems
+                .iter()
+                .filter(|problem| ["cannot-rejoin", "password-ignored"].contains(&problem.kind.as_str())),
+        );
         for problem in &faulty {
             self.nodes
                 .print_error(&format!("Warning: {} {}", problem.what, problem.text));

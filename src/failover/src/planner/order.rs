@@ -121,6 +121,17 @@ pub enum ConfigFile {
     Keep,
 }
 
+impl ConfigFile {
+    /// Returns what becomes of a file without a start fence.
+    pub fn of(instance: &cfgserver_model::InstanceConnectInfo) -> Self {
+        if instance.rewrites_config {
+            Self::Rewrite
+        } else {
+            Self::Keep
+        }
+    }
+}
+
 impl Order {
     /// Whether the order is meant for instances that are already replicas. Other instances may hold
     /// unreplicated writes.

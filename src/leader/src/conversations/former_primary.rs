@@ -121,11 +121,7 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectIn
         timeout: Fence::ORDER_TIMEOUT,
     };
     let address = login.address;
-    let file = if login.rewrites_config {
-        ConfigFile::Rewrite
-    } else {
-        ConfigFile::Keep
-    };
+    let file = ConfigFile::of(&login);
     let set = [(StaleReads::SETTING.to_owned(), "yes".to_owned())];
     let done = match open_beside(context, (login, term), Fence::ORDER_TIMEOUT).await {
         Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set, file)

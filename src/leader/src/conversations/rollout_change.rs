@@ -242,8 +242,8 @@ impl InstanceSettingsUpdate<'_> {
             timeout: CHANGE_TIMEOUT,
         };
         let file = match self.group {
-            RolloutTarget::Group(group) => start_fence::file_of(context, group.id, self.address),
-            RolloutTarget::Shard(..) => ConfigFile::Rewrite,
+            RolloutTarget::Group(group) if start_fence::is_fenced(context, group.id, self.address) => ConfigFile::Keep,
+            RolloutTarget::Group(_) | RolloutTarget::Shard(..) => ConfigFile::of(&self.login()),
         };
         change_settings(&fence, connection, settings, file).await
     }

@@ -56,6 +56,9 @@ pub async fn check_setup(
     faults.extend(hidden.map(|(address, _)| (*address, SetupFault::LoginUnchecked)));
     let mut sentences = SetupFault::describe_all(name, &faults);
     sentences.extend(warnings(&group, usize::MAX, context.sightings()));
+    if rewrites && !group.config.rewrites_config {
+        sentences.push("CONFIG REWRITE was not tested, because the group has config-rewrite no".to_owned());
+    }
     WriteReply::document(&sentences)
 }
 

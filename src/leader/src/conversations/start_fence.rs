@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use cfgserver_failover::planner::ConfigFile;
 use cfgserver_model::{Address, GroupId};
 use cfgserver_state::Command;
 
@@ -13,17 +12,12 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The planner may change the record meanwhile.
 const COMMIT_ATTEMPTS: usize = 5;
 
-/// Returns whether a change of settings may rewrite an instance's file. One that could not save its fence has none to lose.
-pub(super) fn file_of(context: &dyn LeaderContext, group: GroupId, address: Address) -> ConfigFile {
+/// Whether a rewrite would remove an instance's fence. One that could not save its fence has none to lose.
+pub(super) fn is_fenced(context: &dyn LeaderContext, group: GroupId, address: Address) -> bool {
     let state = context.state();
-    if state.group(group).is_some_and(|group| !group.config.rewrites_config) {
-        return ConfigFile::Keep;
-    }
     let group = state.group(group).filter(|group| group.members.contains_key(&address));
-    match group.and_then(|group| group.active_durability()) {
-        Some(record) if record.fences.get(&address).is_none_or(|fence| fence.is_saved) => ConfigFile::Keep,
-        _ => ConfigFile::Rewrite,
-    }
+    let record = group.and_then(|group| group.active_durability());
+    record.is_some_and(|record| record.fences.get(&address).is_none_or(|fence| fence.is_saved))
 }
 
 /// Has the planner save a member's fence again, if it has one.

@@ -258,8 +258,9 @@ impl DrainCheck<'_> {
         }
         if let Some(next) = next {
             self.next_primary(group, (next, copies.len() as u64), seen);
-            if needs_backlog {
-                self.backlog(group, (next, copies.len() as u64), seen);
+            let too_short = self.backlog(group, (next, copies.len() as u64), seen);
+            if needs_backlog && let Some(why) = too_short {
+                self.note(DrainBlockerKind::FullCopies, &group.name, why);
             }
         }
         self.copies.insert(group.id, copies);
@@ -320,19 +321,16 @@ impl DrainCheck<'_> {
         }
     }
 
-    /// Checks that the backlog of the next primary will cover the time that the host is away.
-    fn backlog(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
-        let Some(settings) = self.settings.get(&next) else {
-            return;
-        };
-        let Some(lasts_ms) = self.backlog_ms(group, settings, copies, seen) else {
-            return;
-        };
+    /// Adds the backlog of the next primary to the plan. Returns why it would not cover the time that the host is away.
+    fn backlog(
+        &mut self,
+        group: &Group,
+        (next, copies): (Address, u64),
+        seen: &BTreeMap<Address, Sighting>,
+    ) -> Option<String> {
+        let lasts_ms = self.backlog_ms(group, self.settings.get(&next)?, copies, seen)?;
         self.plan.backlog_ms = Some(self.plan.backlog_ms.map_or(lasts_ms, |least| least.min(lasts_ms)));
-        if lasts_ms < REBOOT_MS {
-            let why = format!("the backlog of {next} covers only {}", format_duration(lasts_ms));
-            self.note(DrainBlockerKind::FullCopies, &group.name, why);
-        }
+        (lasts_ms < REBOOT_MS).then(|| format!("the backlog of {next} covers only {}", format_duration(lasts_ms)))
     }
 
     /// Checks a next primary whose settings cannot be read. INFO shows whether

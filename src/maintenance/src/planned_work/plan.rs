@@ -277,7 +277,9 @@ impl DrainPlan {
                 count_with_verb(number, "instance", ["needs", "need"])
             ));
         }
-        if let Some(ms) = self.backlog_ms {
+        if let Some(ms) = self.backlog_ms
+            && (self.full_resyncs.len() as u64) < self.instances
+        {
             let size = format_large_size(self.data_bytes).map_or_else(String::new, |size| format!(" ({size})"));
             lines.push(format!(
                 "  the backlogs cover about {}; a longer downtime means a full resync of {instances}{size}",

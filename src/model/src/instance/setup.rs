@@ -128,10 +128,6 @@ impl InstanceSetup {
     /// Returns why this instance is known to be unable to log in to `source`.
     fn login_fault_at(&self, source: &Self) -> Option<LoginFault> {
         let login = self.login.as_ref()?;
-        // The source is at fault if it rejects its own `requirepass`.
-        if login.user.is_empty() && login.password == source.password && source.ignored_password().is_some() {
-            return None;
-        }
         match &source.users {
             Some(users) => login.fault_at(users),
             // The default user may have further passwords, so only a missing one is certain to fail.
@@ -195,6 +191,8 @@ impl SetupFault {
         setups: &InstanceSetups,
     ) -> Vec<(Address, Self)> {
         let mut faults = Vec::new();
+        // Logins fail as a consequence, and advice about `masterauth` would mislead.
+        let ignores_password = setups.values().any(|setup| setup.ignored_password().is_some());
         for (address, member) in &group.members {
             if member.quarantine.is_some() {
                 continue;
@@ -204,7 +202,7 @@ impl SetupFault {
                 faults.push((*address, Self::Refuses(refusal)));
             } else if let Some(fault) = setups.get(address).and_then(|setup| setup.ignored_password()) {
                 faults.push((*address, fault));
-            } else if let Some(fault) = Self::of_login(group, *address, setups) {
+            } else if !ignores_password && let Some(fault) = Self::of_login(group, *address, setups) {
                 faults.push((*address, fault));
             }
         }

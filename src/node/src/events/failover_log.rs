@@ -20,24 +20,29 @@ pub(super) fn log_since(state: &State, since: Revision) {
 }
 
 fn describe(switch: &SwitchRecord) -> Option<String> {
-    let cause = match switch.kind {
+    let from = switch.from;
+    let to = switch.to?;
+    let what = match switch.kind {
         _ if switch.fault.is_some() => return None,
-        SwitchKind::Automatic => "was down",
-        SwitchKind::Emptied => "restarted and may lack data",
-        SwitchKind::Planned
-        | SwitchKind::Coordinated
-        | SwitchKind::Adopted
-        | SwitchKind::Readdressed
-        | SwitchKind::Stray => return None,
+        SwitchKind::Automatic | SwitchKind::Emptied if from == to => {
+            format!("automatic failover: {from} is the primary again")
+        }
+        SwitchKind::Automatic => format!("automatic failover: {from} stopped serving, and {to} is the new primary"),
+        SwitchKind::Emptied => {
+            format!("automatic failover: {from} restarted and may lack data, and {to} is the new primary")
+        }
+        SwitchKind::Adopted => {
+            return Some(format!(
+                "the primary has changed from {from} to {to} without these nodes, and writes may be lost"
+            ));
+        }
+        SwitchKind::Planned | SwitchKind::Coordinated | SwitchKind::Readdressed | SwitchKind::Stray => return None,
     };
-    let mut parts = vec![format!(
-        "automatic failover: {} {cause}, and {} is the new primary",
-        switch.from, switch.to?
-    )];
+    let mut parts = vec![what];
     if let Some(ms) = switch.outage_ms {
         parts.push(format!("unavailable for {}", format_duration(ms)));
     } else if let Some(ms) = switch.promoted_ms {
-        parts.push(format!("promoted after {}", format_duration(ms)));
+        parts.push(format!("the promotion took {}", format_duration(ms)));
     }
     parts.push(match &switch.lost {
         Some(lost) => format_loss_with_verdict(&lost.loss, lost.confirmed),

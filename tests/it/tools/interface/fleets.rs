@@ -264,7 +264,15 @@ fn maintenance_stays_compatible() {
     let Some(mut session) = Session::start(&lab, "maintenance", "0.2.0") else {
         return;
     };
-    let _instances = ["a", "b"].map(|name| session.pair(name, [EAST, WEST]));
+    let instances = ["a", "b"].map(|name| session.pair(name, [EAST, WEST]));
+    // A backlog that does not outlast a reboot is the blocker `full-copies` in every release.
+    for redis in instances.iter().flatten() {
+        assert!(
+            redis
+                .call(&["CONFIG", "SET", "save", "3600 1", "repl-backlog-ttl", "200"])
+                .is_ok()
+        );
+    }
     let _spare = session.redis("spare", WEST, "");
     let fleet = |more| format!("{ZONES}{SHOP}groups.b.instances = ['{{b1}}', '{{b2}}'{more}]");
     session.sandbox.write("fleet.toml", &fleet(""));

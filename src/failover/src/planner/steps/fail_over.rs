@@ -13,6 +13,7 @@ use crate::planner::rules::purpose::SelectionPurpose;
 use crate::planner::rules::reinstate::{REINSTATE_FRESH_MS, Reinstatement};
 use crate::planner::rules::selection::{Selection, choose};
 use crate::planner::rules::{adoption, confirmed_writes, leader_handover, outage, reinstate};
+use crate::planner::steps::loss_reports;
 use crate::planner::steps::plan_builder::PlanBuilder;
 use crate::planner::steps::{after_restore, record_members, same_process};
 
@@ -263,6 +264,9 @@ pub(crate) fn adopts_source_of_primary(builder: &mut PlanBuilder<'_>) -> bool {
     };
     builder.note(Case::PrimaryDemoted);
     builder.note(Case::FollowsMaster);
-    builder.adopt(master);
+    match loss_reports::primary_restarted_as_replica(builder, master) {
+        Some(report) => builder.propose(report),
+        None => builder.adopt(master),
+    }
     true
 }

@@ -85,6 +85,20 @@ pub(crate) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Memb
     )
 }
 
+/// Returns the report on a primary whose file has made it a replica of `master`. Redis resyncs at once, whichever
+/// of the two has more.
+pub(crate) fn primary_restarted_as_replica(builder: &PlanBuilder<'_>, master: Address) -> Option<Command> {
+    let primary = builder.primary()?;
+    if !primary.has_restarted() || builder.group.manages_minimum() {
+        return None;
+    }
+    let why = format!("its redis.conf made it restart as a replica of {master}, which may have had less");
+    report(
+        builder,
+        unknown_loss(builder, (primary.address, &primary.info.run_id), &why),
+    )
+}
+
 fn report(builder: &PlanBuilder<'_>, lost: LostWrites) -> Option<Command> {
     let is_known = builder.state.reported.get(&lost.instance) == lost.run_id.as_ref()
         || builder.group.lost.as_ref().is_some_and(|known| known.covers(&lost));

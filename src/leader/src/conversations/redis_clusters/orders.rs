@@ -95,7 +95,9 @@ impl StepOrders<'_> {
         }
         if !admission.requests.is_empty() {
             // Ignore a failure: a spare without a configuration file still keeps the passwords until it restarts.
-            _ = self.send(order, &[request(["CONFIG", "REWRITE"])]).await;
+            if self.login(order.address).rewrites_config {
+                _ = self.send(order, &[request(["CONFIG", "REWRITE"])]).await;
+            }
         }
         if matches!(order.kind, OrderKind::Join { .. } | OrderKind::Found) {
             self.empty_files(order).await;
