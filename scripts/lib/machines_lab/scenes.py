@@ -258,7 +258,10 @@ def scene_started_too_early(lab: Lab) -> None:
     recipes.install_package(lab.machines)
     lab.first.type("systemctl start cfgserver")
     recipes.install_cluster_files(lab)
+    # The checklist does not restart a running node, which has to notice the new file.
+    lab.first.wait_for("cfgserver status", "cluster of one")
     lab.first.type("systemctl restart cfgserver")
+    lab.first.wait_for("cfgserver status", "cluster of one")
     status = lab.first.attempt("cfgserver status")
     expect(status.code != 0, f"a cluster of one is OK: {status.output}")
     expect("peers" in status.output and "/var/lib/cfgserver" in status.output, f"the cause or the remedy is missing: {status.output}")
