@@ -2,6 +2,7 @@
 
 mod apply;
 mod first_day;
+mod healthy_fleets;
 mod history;
 mod import;
 mod interface;
@@ -10,6 +11,7 @@ mod log_fields;
 mod logins;
 mod other_servers;
 mod released_state;
+mod remedies;
 mod rollouts;
 mod sources;
 pub(crate) mod status;

@@ -5,6 +5,8 @@
 //! replicated state \  judge, hosts   health of each group and host
 //! sightings        /  findings       problems and notes, worst first
 //!                     incidents      what fails clients or the next failover, with cause and remedy
+//!                     disputes       the majority's view, where the nodes differ
+//!                     down           what is known of an instance that is down
 //!                     nodes          findings about nodes
 //!                     recent         recent incidents, possibly over
 //!                     self_check     problems that a node reports about itself
@@ -24,7 +26,9 @@
 
 mod certificates;
 mod confirmed_writes;
+mod disputes;
 mod document;
+mod down;
 mod drains;
 mod findings;
 mod gathered;
@@ -111,13 +115,17 @@ impl<'a> StatusInput<'a> {
     }
 
     fn each_of(&self, part: &[&'a Arc<Group>], mut visit: impl FnMut(&'a Group, &BTreeMap<Address, Sighting>)) {
-        for (group, seen) in part.iter().zip(self.sightings.of_groups(part)) {
+        let disputes = self.sightings.disputes();
+        for (group, mut seen) in part.iter().zip(self.sightings.of_groups(part)) {
+            disputes::follow_majority(&disputes, group, &mut seen);
             visit(group, &seen);
         }
     }
 
     fn seen(&self, group: &Group) -> BTreeMap<Address, Sighting> {
-        self.sightings.of_members(group)
+        let mut seen = self.sightings.of_members(group);
+        disputes::follow_majority(&self.sightings.disputes(), group, &mut seen);
+        seen
     }
 
     fn source(&self) -> SnapshotOrigin {

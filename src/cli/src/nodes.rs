@@ -205,7 +205,8 @@ fn typed_for(line: &NodesArgs) -> BTreeMap<String, String> {
         for command in of.get_subcommands() {
             let name = format!("{path}{}", command.get_name());
             add(found, command, &format!("{name} "), given);
-            if argument(command, NODE).is_some() {
+            // Messages mention `cfgserver run` by name, and never as a command to paste.
+            if argument(command, NODE).is_some() && name != "run" {
                 found.insert(name, given.iter().filter_map(|given| typed(command, given)).collect());
             }
         }

@@ -11,6 +11,7 @@
 //! `planner`.
 
 mod failure_detector;
+mod opinion_poll;
 mod own_votes;
 mod probe_level;
 mod stall;
@@ -19,6 +20,7 @@ mod write_refusals;
 
 pub(crate) use failure_detector::REMOTE_MS;
 pub use failure_detector::{DetectorRules, DownCause, FailureDetector, InfoChanges, PingReply, ProbeLevel};
+pub use opinion_poll::{OpinionPoll, opinion_of};
 pub(crate) use own_votes::{SEEN_AGAIN_MS, may_stem_from};
 pub use own_votes::{Voter, cast_vote};
 pub use probe_level::{ProbeLevels, Probing};

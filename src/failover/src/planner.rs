@@ -46,7 +46,9 @@ pub use facts::diverged_writes::{DivergedWrites, diverged_writes, effective_fork
 use facts::group::Facts;
 pub use facts::history::in_sync;
 pub use facts::identity::was_primary;
+pub use facts::losses::is_proven_lossless;
 pub use facts::missing_keys::{missing_keys, missing_keys_by_history};
+pub(crate) use facts::promotion_risk::is_full;
 pub use facts::promotion_risk::{PromotionRisk, ends_protection, promotion_risk};
 pub use facts::release::{needs_upgrade, rdb_incompatibility, stranded_replica};
 pub use facts::remote_promotion::is_promoted_in_remote_region;

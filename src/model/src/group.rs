@@ -419,6 +419,13 @@ impl Group {
         self.members.iter().filter(|(address, _)| **address != self.primary)
     }
 
+    /// Returns the replicas that are meant to take over. Whether one can right now is for the planner's selection to say.
+    pub fn successors(&self) -> impl Iterator<Item = Address> {
+        self.replicas()
+            .filter(|(_, member)| member.priority != Some(0) && member.quarantine.is_none() && !member.joining)
+            .map(|(address, _)| *address)
+    }
+
     /// Returns the members whose restart would undo a change of their role, each with the error of its `CONFIG REWRITE`.
     pub fn unsaved_members(&self) -> impl Iterator<Item = (Address, &str)> {
         self.members.iter().filter_map(|(address, member)| {

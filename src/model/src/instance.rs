@@ -2,6 +2,7 @@
 
 pub(crate) mod cached_info;
 pub(crate) mod continuity;
+pub(crate) mod dispute;
 pub(crate) mod key_counts;
 pub(crate) mod login;
 pub(crate) mod missing_keys;

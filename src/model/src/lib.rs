@@ -84,6 +84,7 @@ pub use history::timeline::{Relation, ReplicationPosition, Timelines};
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
 pub use instance::cached_info::{CachedInfo, InfoLayouts};
 pub use instance::continuity::Continuity;
+pub use instance::dispute::{Dispute, Disputes, InstanceKey};
 pub use instance::key_counts::{KeyCount, KeyCounts};
 pub use instance::login::InstanceConnectInfo;
 pub use instance::missing_keys::{MissingKeys, ORDINARY_PART, has_dropped_keys};
@@ -92,8 +93,8 @@ pub use instance::replication_trend::{FullSyncRequest, ReplicationCounts, Replic
 pub use instance::server_release::{AtomicMigrationProtocol, ServerRelease};
 pub use instance::setup::{InstanceSetup, InstanceSetups, LoginFault, ReplicationLogin, SetupFault};
 pub use instance::sighting::{
-    FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting,
-    Verdict, VoteKey,
+    Capacity, FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
+    Sighting, Verdict, VoteKey,
 };
 pub use instance::sightings::{ReplyJob, Sightings, sightings_of};
 pub use instance::start::{StartReport, StartRole};

@@ -135,6 +135,7 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         saving: None,
         acking_replicas: AckingReplicas::default(),
         module_blocks_atomic_migration: false,
+        capacity: crate::Capacity::default(),
         failing_over: Some(false),
         replicas: Vec::new(),
         named_replicas: Vec::new(),

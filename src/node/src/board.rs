@@ -35,9 +35,9 @@ use cfgserver_maintenance::rollout::{RolloutView, SettingsCache, SettingsReport,
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use cfgserver_model::{
-    Address, ClockReading, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceSetups, Instant, NodeWarnings,
-    RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting, Sightings, Verdict,
-    sightings_of,
+    Address, ClockReading, Disputes, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceKey, InstanceSetups,
+    Instant, NodeWarnings, RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting,
+    Sightings, Verdict, sightings_of,
 };
 use cfgserver_protocol::NodeStatus;
 use cfgserver_redis_cluster::ObservedClusters;
@@ -103,6 +103,7 @@ pub struct Board {
     // Use one map for all groups: ten thousand small maps would be mostly unused capacity.
     sightings: Mutex<BTreeMap<(GroupId, Address), Sighting>>,
     receptions: Mutex<AccessChecks>,
+    disputes: ArcSwap<Disputes>,
     dirty: Mutex<BTreeSet<GroupId>>,
     dirty_notify: Notify,
     info_requests: broadcast::Sender<GroupId>,
@@ -132,6 +133,7 @@ impl Board {
             revision: watch::Sender::new(0),
             sightings: Mutex::default(),
             receptions: Mutex::default(),
+            disputes: ArcSwap::default(),
             dirty: Mutex::default(),
             dirty_notify: Notify::new(),
             info_requests: broadcast::Sender::new(INFO_REQUESTS_MAX),
@@ -310,6 +312,22 @@ impl Board {
     pub fn info_requests(&self) -> broadcast::Receiver<GroupId> {
         self.info_requests.subscribe()
     }
+
+    /// Returns the instances that are down for this node, or do not reply to it.
+    pub(crate) fn missed_instances(&self, now: Instant) -> BTreeSet<InstanceKey> {
+        lock(&self.sightings)
+            .iter()
+            .filter(|(_, sighting)| sighting.verdict.is_down() || sighting.silent_since(now).is_some())
+            .map(|(key, _)| *key)
+            .collect()
+    }
+
+    pub(crate) fn set_disputes(&self, disputes: Disputes) {
+        if !disputes.is_empty() || !self.disputes.load().is_empty() {
+            self.disputes.store(Arc::new(disputes));
+            self.lists.invalidate();
+        }
+    }
 }
 
 /// Returns the parts of a sighting whose change must invalidate the cached lists immediately.
@@ -343,8 +361,8 @@ impl Sightings for Board {
         lock(&self.receptions).refused(group)
     }
 
-    fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
-        lock(&self.receptions).lacking_logins(group)
+    fn disputes(&self) -> Arc<Disputes> {
+        self.disputes.load_full()
     }
 
     fn setups(&self, group: &Group) -> InstanceSetups {

@@ -211,6 +211,8 @@ impl Node {
         tasks.spawn("proxies", until(tasks.stopping(), sending));
         let sending = witness::report_unreachable_primaries(board.clone(), handle.clone(), config.node_id, clock);
         tasks.spawn("witness", until(tasks.stopping(), sending));
+        let polling = crate::status::opinions::exchange(board.clone(), handle.clone(), clock);
+        tasks.spawn("opinions", until(tasks.stopping(), polling));
         let listener_mode = if config.strict_sentinel {
             ListenerMode::StrictSentinel
         } else {

@@ -1,6 +1,7 @@
 //! Publishes this node's status on the board, and events when peers go down or come back.
 
 mod missed_switches;
+pub(crate) mod opinions;
 
 use std::sync::Arc;
 

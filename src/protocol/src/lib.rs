@@ -7,6 +7,7 @@ mod failover;
 mod fleet;
 mod joined;
 mod node_status;
+mod opinions;
 mod planned;
 mod redis_cluster;
 mod settings;
@@ -17,6 +18,7 @@ pub use failover::{FailoverOptions, group_to_be_managed};
 pub use fleet::{ALLOW_REVERT, BESIDE_SENTINELS, Fleet, FleetGroup, FleetRequest, ONLY_SETTINGS};
 pub use joined::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
 pub use node_status::{MissedSwitch, NodeStatus, PeerStatus, RaftRole};
+pub use opinions::{InstanceDetails, Opinion, OpinionRequest, Opinions};
 pub use planned::{
     BalanceRequest, DrainRequest, MembersRequest, MembershipAction, PlannedRequest, SwitchRequest, TakeoverRequest,
 };

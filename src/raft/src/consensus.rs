@@ -29,6 +29,7 @@ mod log;
 mod membership;
 mod monitors;
 mod network;
+mod opinions;
 mod recent_names;
 mod records;
 mod refounded;

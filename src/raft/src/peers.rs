@@ -65,6 +65,8 @@ named_enum! {
         Retire = "RAFT.RETIRE",
         /// Liveness check, optionally exchanging status reports.
         Ping = "RAFT.PING",
+        /// Asks how a node sees the instances that some node misses.
+        Opinions = "RAFT.OPINIONS",
     }
 
     /// Returns the RPC's command name on the wire.

@@ -43,7 +43,8 @@ pub(crate) async fn start_without(
     };
     warn!(
         target: LOG, folder = %aside.folder.display(),
-        "moved the data files aside in case they are damaged: this replica resyncs from its primary, and you can then delete the folder"
+        "moved the data files aside in case they are damaged: this replica resyncs from its primary. If the primary has lost data, \
+         the folder may hold the only copy"
     );
     let exit = supervision.run_redis(role).await;
     if !exit.as_ref().is_ok_and(|exit| !exit.has_failed_to_start) {

@@ -68,6 +68,9 @@ struct LostReport<'a> {
     /// With `confirming-replicas`: whether confirmed writes are among them.
     #[serde(skip_serializing_if = "Option::is_none")]
     confirmed: Option<ConfirmedLoss>,
+    /// The report only says that a restarted replica may have had more than the primary.
+    #[serde(skip)]
+    is_doubt_of_replica: bool,
 }
 
 impl<'a> LostReport<'a> {
@@ -95,7 +98,16 @@ impl<'a> LostReport<'a> {
             keeper: lost.kept.as_ref().map(|kept| kept.keeper.to_string()),
             keeper_file: lost.kept.as_ref().map(|kept| &*kept.file),
             confirmed: lost.confirmed,
+            is_doubt_of_replica: lost.loss.is_of_replica() && bytes_max.is_none(),
         }
+    }
+
+    /// Whether this report stands for the accident that a replica's doubt is about.
+    fn covers(&self, doubt: &Self) -> bool {
+        const ACCIDENT_MS: u64 = 600_000;
+        let is_same_accident = self.primary == doubt.primary && self.at.0.abs_diff(doubt.at.0) < ACCIDENT_MS;
+        let says_as_much = self.unknown.is_some() && self.confirmed == doubt.confirmed;
+        is_same_accident && says_as_much && (!self.is_doubt_of_replica || self.at < doubt.at)
     }
 }
 
@@ -126,7 +138,14 @@ fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
             found.entry((lost.at, name)).or_insert(report);
         }
     }
-    let reports: Vec<&LostReport<'_>> = found.values().collect();
+    let mut by_group: BTreeMap<&str, Vec<&LostReport<'_>>> = BTreeMap::new();
+    for report in found.values() {
+        by_group.entry(report.group).or_default().push(report);
+    }
+    let is_repeated = |report: &LostReport<'_>| {
+        report.is_doubt_of_replica && by_group[report.group].iter().any(|other| other.covers(report))
+    };
+    let reports: Vec<&LostReport<'_>> = found.values().filter(|report| !is_repeated(report)).collect();
     let text = serde_json::to_vec(&reports).map_err(errors::refused)?;
     Ok(Reply::Bulk(text.into()))
 }

@@ -227,6 +227,7 @@ pub(super) fn set(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
     let settings = settings::parse(view, &args[3..]);
     let settings = settings.map_err(|refusal| unless_unknown(view, &args[2], refusal))?;
     check_config_access(view, &name, &settings)?;
+    check_start_fences(view, &name, &settings)?;
     Ok(write(Write::Command(Command::Set { name, settings })))
 }
 
@@ -241,6 +242,36 @@ fn check_config_access(view: &View<'_>, name: &GroupName, settings: &[Setting]) 
         .filter(|group| turns_on && !group.manages_minimum());
     let why = group.and_then(|group| config_denied(view.knowledge, group));
     why.map_or(Ok(()), |why| Err(errors::refused(why)))
+}
+
+/// Refuses to combine `confirming-replicas` with `config-rewrite no` while only some instances are under `cfgserver run`. The state
+/// machine knows only whether any has been.
+fn check_start_fences(view: &View<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Reply> {
+    let Some(group) = view
+        .state
+        .group_named(name.as_str())
+        .filter(|group| group.is_supervised)
+    else {
+        return Ok(());
+    };
+    let mut config = group.config.clone();
+    for setting in settings {
+        _ = cfgserver_model::settings::apply(&mut config, setting);
+    }
+    if !config.needs_supervision() || group.config.needs_supervision() {
+        return Ok(());
+    }
+    match view
+        .knowledge
+        .setups(group)
+        .iter()
+        .find(|(_, setup)| setup.is_unsupervised)
+    {
+        Some((address, _)) => Err(errors::refused(format!(
+            "group {name}: confirming-replicas needs config-rewrite yes, because {address} is not under cfgserver run"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Returns an effect that submits a write to the leader and replies as Sentinel does.

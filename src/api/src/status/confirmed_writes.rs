@@ -39,7 +39,18 @@ impl ConfirmedWrites {
             awaited.push(group.primary.to_string());
         }
         let asked = group.config.confirming_replicas;
-        let degraded = degraded(group, record, &awaited, &denying_replicas(group, seen));
+        let mut reasons = vec![degraded(group, record, &awaited, &denying_replicas(group, seen))];
+        if group.config.needs_supervision()
+            && let Some((address, _)) = super::disputes::setups(sources, group)
+                .iter()
+                .find(|(_, setup)| setup.is_unsupervised)
+        {
+            reasons.push(format!(
+                "{address} would not start fenced: start it with cfgserver run, or set config-rewrite=yes"
+            ));
+        }
+        reasons.retain(|reason| !reason.is_empty());
+        let degraded = reasons.join("; ");
         Some(Self {
             asked,
             in_force: record.required,

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_failover::planner::{has_the_only_keys, is_promoted_in_remote_region, missing_keys};
+use cfgserver_failover::planner::{Ineligible, has_the_only_keys, is_promoted_in_remote_region, missing_keys};
 use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{
-    Address, AutoFailover, DurationMs, Group, GroupMode, GroupName, LinkState, MissingKeys, RequiredCommand, Sighting,
-    Timestamp,
+    Address, AutoFailover, Group, GroupMode, GroupName, MissingKeys, RequiredCommand, Sighting, Timestamp,
 };
 use cfgserver_state::ObjectKind;
-use cfgserver_state::sentinel::warnings;
+use cfgserver_state::sentinel::warnings_without_users;
 
 use super::certificates;
 use super::confirmed_writes::{self, ConfirmedWrites};
+use super::down::{self, DownInstance};
 use super::drains::{self, is_downtime_expected};
 use super::hosts::{Host, Hosts};
 use super::incidents::{Incident, IncidentKind, summarize};
 use super::judge::NO_KNOWN_REPLICA;
 use super::write_refusals::{by_code, refusing, write_refusals};
-use super::{Finding, GroupCondition, GroupHealth, GroupRow, NodeRow, StatusInput, down_since, nodes};
+use super::{Finding, GroupCondition, GroupHealth, GroupRow, NodeRow, StatusInput, disputes, nodes};
 use crate::status::order_authority;
 
 /// Maximum number of names in a finding.
@@ -27,13 +27,13 @@ const NAMES_MAX: usize = 1_000;
 /// Maximum number of groups whose authors are compared, since each needs a history search.
 const AUTHORS_COMPARED: usize = 20;
 const SEE_PROMOTED: &str = "see 'A second primary' in docs/multi-region/active-passive.md";
+const DECLARE_ALONE: &str = "cfgserver export --format toml > fleet.toml, then cfgserver apply fleet.toml";
 const SEE_GROUPS: &str = "cfgserver status one-copy";
 
 /// Issues collected from the groups, other than their health.
 #[derive(Default)]
 pub(super) struct GroupIssues<'a> {
-    /// Instances that are down, with their group and downtime.
-    down: Vec<(Address, &'a Group, DurationMs)>,
+    down: Vec<DownInstance<'a>>,
     /// Groups whose primaries refuse writes, and why.
     refusing: Vec<(&'a GroupName, Vec<String>)>,
     /// Groups whose confirmed writes have less protection than asked, and why.
@@ -74,11 +74,7 @@ impl<'a> GroupIssues<'a> {
         electorate: usize,
     ) {
         for (address, member) in &group.members {
-            // An instance in protected mode counts as down, and is reported for that cause.
-            let answers = seen.get(address).is_some_and(|sighting| sighting.refusal().is_some());
-            if let Some(since) = seen.get(address).and_then(down_since).filter(|_| !answers) {
-                self.down.push((*address, group, sources.now.since(since)));
-            }
+            self.down.extend(DownInstance::of(sources, group, *address, seen));
             let info = seen.get(address).and_then(|sighting| sighting.last_info.as_deref());
             if info.is_some_and(|info| {
                 is_promoted_in_remote_region(group, sources.state, *address, info, sources.times.log)
@@ -114,7 +110,7 @@ impl<'a> GroupIssues<'a> {
             self.refusing_orders.push(&group.name);
         }
         // `usize::MAX` suppresses the quorum warning, which is a separate finding.
-        if !warnings(group, usize::MAX, sources.sightings).is_empty() {
+        if !warnings_without_users(group, usize::MAX, sources.sightings).is_empty() {
             self.warned.push(&group.name);
         }
         match group.config.automatic.at(sources.times.wall) {
@@ -195,6 +191,7 @@ impl<'a> GroupIssues<'a> {
         problems.extend(hosts_down(sources, hosts));
         problems.extend(drains::overdue(sources));
         problems.extend(self.at_risk(sources, groups, hosts, together));
+        problems.extend(disputes::dissenters(sources, None));
         problems.extend(nodes::unprotected(sources));
         problems.extend(others);
         problems.extend(nodes::complaints(sources));
@@ -235,6 +232,9 @@ impl<'a> GroupIssues<'a> {
         problems.extend(incidents(IncidentKind::IgnoredPassword));
         problems.extend(incidents(IncidentKind::CannotRejoin));
         problems.extend(incidents(IncidentKind::ReplicaStuck));
+        problems.extend(incidents(IncidentKind::UnknownReplica));
+        problems.extend(incidents(IncidentKind::SecondMaster));
+        problems.extend(incidents(IncidentKind::Unmanaged));
         problems.extend(one_copy(one_copies));
         problems.extend(confirmed_writes::unprotected(&self.unprotected));
         problems.extend(self.promoted());
@@ -243,6 +243,7 @@ impl<'a> GroupIssues<'a> {
         problems.extend(self.quarantined());
         problems.extend(incidents(IncidentKind::MissingUsers));
         problems.extend(incidents(IncidentKind::WouldRefuseWrites));
+        problems.extend(incidents(IncidentKind::WouldRefuseClients));
         problems.extend(incidents(IncidentKind::UnsavedRole));
         problems.extend(certificates::of_instances(
             sources,
@@ -257,39 +258,9 @@ impl<'a> GroupIssues<'a> {
 
     /// Reports instances that are down while their host is neither down nor drained.
     fn instances_down(&self, sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
-        let on_other_host =
-            |(address, ..): &&(Address, &Group, DurationMs)| !hosts.get(&address.ip).is_some_and(Host::is_down);
-        let down = self.down.iter().filter(on_other_host);
-        let down: Vec<_> = down
-            .filter(|(address, ..)| !is_downtime_expected(sources, address.ip))
-            .collect();
-        let text = match down.as_slice() {
-            [(address, group, ms)] => {
-                let role = if *address == group.primary {
-                    "primary"
-                } else {
-                    "replica"
-                };
-                // An instance that replies with an error, such as MISCONF, is running.
-                let seen = sources.sightings.sighting(group.id, *address);
-                let error = seen
-                    .filter(|seen| seen.link == LinkState::Connected)
-                    .and_then(|seen| seen.error);
-                let code = error.as_deref().and_then(|error| error.split(' ').next());
-                let code = code.filter(|code| code.len() > 1 && code.bytes().all(|byte| byte.is_ascii_uppercase()));
-                let reply = code.map(|code| format!(", replies {code}")).unwrap_or_default();
-                format!("down for {}: {role} of {}{reply}", format_duration(*ms), group.name)
-            }
-            _ => "are down".to_owned(),
-        };
-        let brief = |number| format!("{} down", count_are(number, "instance"));
-        finding(
-            "instance-down",
-            "instance",
-            down.iter().map(|(address, ..)| address),
-            text,
-            brief,
-        )
+        let is_explained = |ip: IpAddr| hosts.get(&ip).is_some_and(Host::is_down) || is_downtime_expected(sources, ip);
+        let down: Vec<_> = self.down.iter().filter(|one| !is_explained(one.address.ip)).collect();
+        down::summarize(&down)
     }
 
     fn quarantined(&self) -> Option<Finding> {
@@ -338,7 +309,9 @@ impl<'a> GroupIssues<'a> {
 
     fn missing_keys(&self) -> Option<Finding> {
         let text = match self.missing_keys.as_slice() {
-            [(_, group, missing)] => format!("{missing}; it does not count as a replica of {group}"),
+            [(_, group, missing)] => format!(
+                "{missing}; it does not count as a replica of {group}. Give it the primary's maxmemory, and resync it"
+            ),
             _ => "have dropped keys and do not count as replicas: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.missing_keys.iter().map(|(address, ..)| address);
@@ -417,6 +390,13 @@ impl<'a> GroupIssues<'a> {
             );
             notes.push(note("warning", "note", text, &self.warned));
         }
+        let differences: Vec<_> = self.incidents_of(IncidentKind::SuccessorDiffers).collect();
+        notes.extend(summarize(&differences).map(|found| Finding {
+            what: "note".to_owned(),
+            text: format!("{} {}", found.what, found.text),
+            brief: String::new(),
+            ..found
+        }));
         notes.extend(nodes::notes(sources, nodes));
         notes
     }
@@ -436,6 +416,7 @@ pub(super) fn of_group(
     let mut problems = Vec::from_iter(order_authority::only_watches(sources.state));
     problems.extend(issues.failing_clients(&rows, each));
     problems.extend(issues.at_risk(sources, &rows, &Hosts::default(), each));
+    problems.extend(disputes::dissenters(sources, Some(group)));
     problems
 }
 
@@ -555,12 +536,21 @@ fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
     let text = match (groups.as_slice(), alone) {
         ([row], true) if row.condition.reason == NO_KNOWN_REPLICA => format!(
             "has no healthy replica and cannot fail over: {NO_KNOWN_REPLICA}. Start one; if one is running, check its masterauth and \
-             the primary's protected-mode"
+             the primary's protected-mode. If it is meant to be alone, declare that: {DECLARE_ALONE}"
         ),
         ([row], true) => format!("has no healthy replica and cannot fail over: {}", row.condition.reason),
         ([row], false) => format!("cannot fail over: {}", row.condition.reason),
+        (_, true) if groups.iter().any(|row| row.condition.reason == NO_KNOWN_REPLICA) => format!(
+            "have no healthy replica and cannot fail over: {SEE_GROUPS}. To declare lone instances as intended: {DECLARE_ALONE}"
+        ),
         (_, true) => format!("have no healthy replica and cannot fail over: {SEE_GROUPS}"),
         (_, false) => format!("cannot fail over: {SEE_GROUPS}"),
+    };
+    let is_barred = |row: &&GroupRow| row.condition.reason.contains(&Ineligible::PriorityZero.to_string());
+    let text = if groups.iter().any(is_barred) {
+        format!("{text}. Give a replica a replica-priority above 0")
+    } else {
+        text
     };
     let brief = |number| match alone {
         true => format!("{} no healthy replica", count_have(number, "group")),
@@ -592,7 +582,7 @@ fn hosts_down(sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
     };
     let since = format_duration(sources.now.since(all.down_since));
     let text = format!(
-        "{verb}down for {since}: {}; {}",
+        "{verb}down for {since}: {}; {}. If that is for good: cfgserver replica remove GROUP HOST:PORT",
         count(all.instances, "instance"),
         fate(&all, its)
     );

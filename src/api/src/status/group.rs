@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::Ineligible;
 use cfgserver_failover::planner::{Selection, failover_blocker};
-use cfgserver_model::{Address, DurationMs, Group, GroupMode, Role, SetupFault, Sighting, Verdict};
+use cfgserver_failover::successors;
+use cfgserver_model::{Address, DurationMs, Group, GroupMode, RequiredCommand, Role, SetupFault, Sighting, Verdict};
 use cfgserver_state::Zones;
 use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
 
 use super::confirmed_writes::{self, ConfirmedWrites};
 use super::judge::assess;
-use super::lag::replication_lag;
+use super::lag::{receives_writes, replication_lag};
 use super::suspects::PrimaryTrouble;
 use super::write_refusals::write_refusals;
-use super::{Finding, GroupCondition, LastSwitch, MemoryUse, SnapshotOrigin, StatusInput, down_since, findings};
+use super::{
+    Finding, GroupCondition, LastSwitch, MemoryUse, SnapshotOrigin, StatusInput, disputes, down_since, findings,
+};
 
 /// The status of a group and its instances. Field names and meanings are a stable JSON interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +44,9 @@ pub struct GroupStatus {
     /// Why the nodes could not fail the group over, whatever its instances are like. Empty if they could.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cannot_fail_over: String,
+    /// Why a switchover would fail for lack of a permission. Empty if none is known to be missing.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cannot_switch_over: String,
     /// Issues that an operator should correct.
     pub warnings: Vec<String>,
     /// What the nodes cannot tell, and need not be corrected.
@@ -182,6 +188,8 @@ impl GroupStatus {
         // Only the primary's quarantine needs a warning: a replica's is shown as the reason in its row.
         let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
         let of_primary = quarantine.map(|why| format!("the primary is quarantined and is not reconfigured: {why}"));
+        let mut differences = successors::compare(group, &seen, &disputes::setups(sources, group));
+        differences.retain(|difference| difference.harm.is_none());
         Self {
             source: sources.source(),
             name: group.name.to_string(),
@@ -191,12 +199,15 @@ impl GroupStatus {
             is_observed: group.config.mode == GroupMode::Observe,
             refuses_writes: write_refusals(sources, group, &seen),
             cannot_fail_over: super::nodes::failover_obstacle(sources, group).unwrap_or_default(),
+            cannot_switch_over: RequiredCommand::switchover_blocker(group, &sources.sightings.refused(group))
+                .unwrap_or_default(),
             warnings: of_primary
                 .into_iter()
                 .chain(warnings(group, electorate, sources.sightings))
                 .collect(),
             notes: unproven_restart(group, seen.get(&group.primary))
                 .into_iter()
+                .chain(differences.iter().map(|one| format!("{} {}", one.successor, one.text)))
                 .chain(confirmed_writes::notes(sources, group, &seen))
                 .chain(SetupFault::describe_all(
                     &group.name,
@@ -283,7 +294,7 @@ fn instance(
         down_ms: sighting.and_then(down_since).map(|since| sources.now.since(since)),
         behind_bytes: lag.map(|lag| lag.bytes),
         behind_ms: lag.map(|lag| lag.ms),
-        follows: own.is_some_and(|own| own.role == Role::Replica && group.is_linked(own, info)),
+        follows: receives_writes(group, address, seen),
         keys: own.map(|own| own.keys),
         memory: MemoryUse {
             memory_used: memory.used,

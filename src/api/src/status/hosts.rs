@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use cfgserver_model::{Address, DurationMs, Group, Instant, MemorySizes, RedisClusterSnapshot, Sighting, Verdict};
 
+use super::down::DownCause;
 use super::{MemoryUse, StatusInput, down_since};
 
 #[derive(Debug, Default)]
@@ -29,7 +30,8 @@ pub(super) struct HostContributions(Vec<(IpAddr, Host)>);
 impl HostContributions {
     pub(super) fn add(&mut self, sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) {
         for address in group.members.keys() {
-            let part = Host::of(seen.get(address), *address == group.primary);
+            let mut part = Host::of(seen.get(address), *address == group.primary);
+            part.shows_life = part.down > 0 && DownCause::of(group, *address, seen) != DownCause::NoSignOfLife;
             self.0.push((address.ip, part));
         }
         let Some(switch) = group.switches.last().filter(|switch| switch.automatic) else {
@@ -115,6 +117,8 @@ pub(super) struct Host {
     used: u64,
     allowed: u64,
     has_unlimited: bool,
+    /// An instance counts as down, but is known to run.
+    shows_life: bool,
     installed: u64,
 }
 
@@ -126,7 +130,7 @@ impl Host {
 
     /// Whether the host itself appears to be down. A single failed instance is no evidence of that.
     pub(super) fn is_down(&self) -> bool {
-        self.is_unreachable() && self.instances > 1
+        self.is_unreachable() && self.instances > 1 && !self.shows_life
     }
 
     pub(super) fn memory(&self) -> MemoryUse {
@@ -158,6 +162,7 @@ impl Host {
         self.lost += other.lost;
         self.used += other.used;
         self.allowed += other.allowed;
+        self.shows_life |= other.shows_life;
         self.has_unlimited |= other.has_unlimited;
         self.installed = self.installed.max(other.installed);
     }

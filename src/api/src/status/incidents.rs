@@ -3,19 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::planner::{PromotionRisk, promotion_risk};
+use cfgserver_failover::successors::{self, Difference, Harm};
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::text::{count_with_verb, format_duration, shell};
 use cfgserver_model::{
-    Address, Group, GroupMode, GroupName, InstanceInfo, SetupFault, Sighting, Verdict, WriteRefusal, means_own_host,
+    Address, DurationMs, Group, GroupMode, GroupName, RequiredCommand, Role, SetupFault, Sighting, Verdict,
+    WriteRefusal, means_own_host,
 };
-use cfgserver_state::sentinel::missing_users;
 
+use super::drains::is_downtime_expected;
 use super::findings::finding;
 use super::judge::has_successor;
 use super::stuck_replicas::why_stuck;
 use super::suspects::{PrimaryTrouble, Suspect};
-use super::{Finding, StatusInput};
+use super::{Finding, StatusInput, disputes};
+
+/// A probe looks for Sentinels every ten seconds.
+const SENTINELS_FOUND_MS: DurationMs = 15_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IncidentKind {
@@ -28,6 +32,12 @@ pub(super) enum IncidentKind {
     ReplicaStuck,
     MissingUsers,
     WouldRefuseWrites,
+    WouldRefuseClients,
+    /// The only kind that is a note.
+    SuccessorDiffers,
+    UnknownReplica,
+    SecondMaster,
+    Unmanaged,
     UnsavedRole,
     LoopbackAddress,
 }
@@ -65,6 +75,26 @@ impl IncidentKind {
                     "would refuse writes after a failover",
                 ],
             ),
+            Self::WouldRefuseClients => ("would-refuse-clients", ["would fail clients after a failover"; 2]),
+            Self::SuccessorDiffers => (
+                "successor-differs",
+                ["differs from its primary", "differ from their primaries"],
+            ),
+            Self::UnknownReplica => (
+                "unknown-replica",
+                [
+                    "has a replica that is not monitored",
+                    "have replicas that are not monitored",
+                ],
+            ),
+            Self::SecondMaster => ("second-master", ["is a second master", "are second masters"]),
+            Self::Unmanaged => (
+                "unmanaged",
+                [
+                    "has nothing that would fail it over",
+                    "have nothing that would fail them over",
+                ],
+            ),
             Self::UnsavedRole => (
                 "unsaved-role",
                 ["could not save its role", "could not save their roles"],
@@ -90,6 +120,8 @@ pub(super) struct Incident<'a> {
     /// The subject, unless that is the group.
     pub(super) instance: Option<Address>,
     text: String,
+    /// Tells apart the causes that one kind has.
+    topic: &'static str,
 }
 
 impl<'a> Incident<'a> {
@@ -106,9 +138,10 @@ impl<'a> Incident<'a> {
                 group: name,
                 instance,
                 text,
+                topic: "",
             });
         };
-        let setups = sources.sightings.setups(group);
+        let setups = disputes::setups(sources, group);
         let faults = SetupFault::of_access(group, seen, &setups);
         for (address, fault) in &faults {
             let kind = match fault {
@@ -156,32 +189,27 @@ impl<'a> Incident<'a> {
                 );
                 add(IncidentKind::WritesToReplica, Some(*address), text);
             }
+            if member.quarantine.is_none() && has_restarted_as_master(sources, group, *address, sighting) {
+                let text = format!(
+                    "of {name} has started as a master, because config-rewrite is off. Wait until the leader has made it a replica again"
+                );
+                add(IncidentKind::SecondMaster, Some(*address), text);
+            }
             let is_explained = member.quarantine.is_some() || faults.iter().any(|(faulty, _)| faulty == address);
             if !is_explained && let Some(why) = why_stuck(sources, group, *address, seen, &setups) {
                 add(IncidentKind::ReplicaStuck, Some(*address), format!("of {name} {why}"));
             }
         }
-        for (address, risk) in risky_successors(group, seen) {
-            let remedy = match risk {
-                PromotionRisk::Memory { .. } => ", so it would refuse writes after a failover. Raise its maxmemory",
-                _ => "",
-            };
-            add(
-                IncidentKind::WouldRefuseWrites,
-                Some(address),
-                format!("of {name} {risk}{remedy}"),
-            );
+        if let Some(text) = unknown_replica(sources, group, seen) {
+            add(IncidentKind::UnknownReplica, None, text);
         }
-        for (address, fault) in SetupFault::of_rights(group, seen, &setups) {
-            add(
-                IncidentKind::MissingUsers,
-                None,
-                format!("has a replica {address} that {}", fault.describe(name)),
+        if is_unmanaged(sources, group) {
+            let text = format!(
+                "is in mode observe, and no Sentinel monitors it, so nothing would fail it over: cfgserver group set {0} mode=manage. If that \
+                 is intended: cfgserver group pause {0}",
+                shell::operand(name)
             );
-        }
-        for why in missing_users(group, sources.sightings) {
-            let text = format!("{why}. Redis replicates neither users nor requirepass: set them on every instance");
-            add(IncidentKind::MissingUsers, None, text);
+            add(IncidentKind::Unmanaged, None, text);
         }
         for (address, error) in group.unsaved_members() {
             let fault = SetupFault::UnwritableConfigFile(error.to_owned());
@@ -210,7 +238,41 @@ impl<'a> Incident<'a> {
             );
             add(IncidentKind::LoopbackAddress, Some(address), text);
         }
+        let differences = successors::compare(group, seen, &setups);
+        found.extend(
+            differences
+                .into_iter()
+                .map(|difference| Self::of_difference(name, difference)),
+        );
         found
+    }
+
+    fn of_difference(group: &'a GroupName, difference: Difference) -> Self {
+        let Difference {
+            successor,
+            topic,
+            harm,
+            text,
+        } = difference;
+        let kind = match harm {
+            Some(Harm::RefusesWrites) => IncidentKind::WouldRefuseWrites,
+            Some(Harm::RefusesClients) => IncidentKind::WouldRefuseClients,
+            Some(Harm::LacksUsers) => IncidentKind::MissingUsers,
+            None => IncidentKind::SuccessorDiffers,
+        };
+        // Programs expect the names of groups in a finding about users.
+        let (instance, text) = if kind == IncidentKind::MissingUsers {
+            (None, format!("has a replica {successor} that {text}"))
+        } else {
+            (Some(successor), format!("of {group} {text}"))
+        };
+        Self {
+            kind,
+            group,
+            instance,
+            text,
+            topic,
+        }
     }
 
     fn subject(&self) -> String {
@@ -225,20 +287,56 @@ fn loopback_members(sources: &StatusInput<'_>, group: &Group) -> impl Iterator<I
     group.members.keys().copied().filter(on_loopback)
 }
 
-/// Returns the replicas that may be promoted, if all of them would refuse writes afterwards. A failover prefers one that would not.
-fn risky_successors(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<(Address, PromotionRisk)> {
-    let info = |address: &Address| seen.get(address)?.last_info.as_deref();
-    let successors = group.replicas().filter(|(address, member)| {
-        let is_streaming = info(address).is_some_and(InstanceInfo::is_streaming);
-        is_streaming && member.priority != Some(0) && member.quarantine.is_none() && !member.joining
-    });
-    let risk = |address: &Address| {
-        let (replica, primary) = (info(address)?, info(&group.primary)?);
-        let risk = promotion_risk(replica, Some(primary)).filter(|risk| risk.is_certain())?;
-        let evicts = matches!(risk, PromotionRisk::Memory { .. }) && replica.memory.evicts;
-        (!evicts).then_some((*address, risk))
+/// Whether a replica whose role is never saved is still a master. A tool that restarts the instances must wait for that to end.
+fn has_restarted_as_master(sources: &StatusInput<'_>, group: &Group, address: Address, sighting: &Sighting) -> bool {
+    if group.config.rewrites_config || group.failover.is_some() || is_downtime_expected(sources, address.ip) {
+        return false;
+    }
+    sighting
+        .last_info
+        .as_ref()
+        .is_some_and(|info| info.role == Role::Primary)
+}
+
+/// Describes a replica that the group needs, but that is no member because it announces a host name.
+fn unknown_replica(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<String> {
+    let listed = &seen.get(&group.primary)?.last_info.as_ref()?.named_replicas;
+    let replica = listed
+        .iter()
+        .find(|line| group.member_named(&line.host, line.port).is_none())?;
+    if has_successor(sources, group, seen) {
+        return None;
+    }
+    let remedy = if sources.state.header().shared.resolve_hostnames {
+        "Make that name resolve on the nodes' hosts"
+    } else {
+        "Send the nodes SENTINEL CONFIG SET resolve-hostnames yes"
     };
-    Option::from_iter(successors.map(|(address, _)| risk(address))).unwrap_or_default()
+    Some(format!(
+        "has a replica that announces the host name {}, and so is not monitored. {remedy}, or put an address into its replica-announce-ip",
+        replica.host
+    ))
+}
+
+/// Whether the nodes only observe a group, and are sure that no Sentinel manages it.
+fn is_unmanaged(sources: &StatusInput<'_>, group: &Group) -> bool {
+    if group.config.mode != GroupMode::Observe || group.config.automatic.is_off(sources.times.wall) {
+        return false;
+    }
+    // Only this node's own probe looks for Sentinels.
+    let has_looked = sources.sightings.sighting(group.id, group.primary).is_some_and(|own| {
+        let since = own.watched_since.max(own.continuity.ready_at).max(own.role_since);
+        own.verdict == Verdict::Up && sources.now.since(since) >= SENTINELS_FOUND_MS
+    });
+    let refused = sources
+        .sightings
+        .refused(group)
+        .remove(&group.primary)
+        .unwrap_or_default();
+    let is_blind = refused
+        .iter()
+        .any(|command| RequiredCommand::FOR_SENTINELS.contains(command));
+    has_looked && !is_blind && sources.sightings.foreign_sentinels(group.id, sources.now).is_empty()
 }
 
 /// Whether a primary is reported as refusing writes because of `maxclients`.
@@ -247,17 +345,30 @@ fn refuses_clients(sighting: Option<&Sighting>) -> bool {
     sighting.is_some_and(|sighting| sighting.verdict == Verdict::Up && sighting.write_refusals.iter().any(is_full))
 }
 
-/// Builds one finding for these incidents, which are of one kind. Of several, it explains the first.
+/// Builds one finding for these incidents, which are of one kind. Of several, it explains the first of each topic.
 pub(super) fn summarize(incidents: &[&Incident<'_>]) -> Option<Finding> {
     let first = incidents.first()?;
     let (kind, verbs) = first.kind.words();
     let noun = if first.instance.is_some() { "instance" } else { "group" };
     let mut subjects = Vec::from_iter(incidents.iter().map(|incident| incident.subject()));
     subjects.dedup();
-    let text = match subjects.as_slice() {
-        [_] => first.text.clone(),
-        _ if first.instance.is_some() => format!("{}. For example, {} {}", verbs[1], first.subject(), first.text),
-        _ => format!("{}. For example, {}: {}", verbs[1], first.subject(), first.text),
+    let mut examples = BTreeMap::new();
+    for incident in incidents {
+        examples.entry(incident.topic).or_insert(incident);
+    }
+    let text = if subjects.len() == 1 && examples.len() == 1 {
+        first.text.clone()
+    } else {
+        let colon = if first.instance.is_some() { "" } else { ":" };
+        let each: Vec<String> = examples
+            .values()
+            .map(|one| format!("{}{colon} {}", one.subject(), one.text))
+            .collect();
+        format!(
+            "{}. For example, {}",
+            verbs[usize::from(subjects.len() > 1)],
+            each.join(". And ")
+        )
     };
     let brief = |number| count_with_verb(number, noun, verbs);
     finding(kind, noun, subjects.iter(), text, brief)

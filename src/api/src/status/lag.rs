@@ -11,6 +11,8 @@ use super::down_since;
 
 /// Maximum number of replicas that are ranked, and that get series in the metrics.
 const RANKED_MAX: usize = 10_000;
+/// A write that takes less time to arrive may just be on its way.
+const STALLED_MS: DurationMs = 5_000;
 
 /// The writes of a primary that a replica lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +94,28 @@ pub(super) fn rank(replicas: &mut Vec<ScannedReplica<'_>>) {
     replicas.sort_unstable_by_key(key);
 }
 
+/// Whether the primary's writes arrive at a replica, directly or through a bridge.
+pub(super) fn receives_writes(group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) -> bool {
+    let info_of = |address| seen.get(&address)?.last_info.as_deref();
+    let is_linked = info_of(address).is_some_and(|info| info.role == Role::Replica && group.is_linked(info, info_of));
+    is_linked && stalled_ms(group, address, seen).is_none()
+}
+
+/// Returns for how long at least a replica's offset has stood still while its primary's was ahead. Redis keeps the link flag up for a
+/// minute after the network is cut.
+pub(super) fn stalled_ms(group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) -> Option<DurationMs> {
+    let replica = seen.get(&address).filter(|replica| replica.trend.is_standing_still)?;
+    let primary = seen
+        .get(&group.primary)
+        .filter(|primary| primary.verdict == Verdict::Up)?;
+    let position = replica.last_info.as_ref()?.position()?;
+    let passed_at = primary
+        .offset_history
+        .first_exceeded_at(&position.replid, position.offset)?;
+    let behind_ms = replica.last_info_at?.since(passed_at);
+    (behind_ms >= STALLED_MS).then_some(behind_ms)
+}
+
 fn replication_state(group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) -> ReplicationState {
     let info_of = |address| seen.get(&address)?.last_info.as_deref();
     let sighting = seen.get(&address);
@@ -100,7 +124,7 @@ fn replication_state(group: &Group, address: Address, seen: &BTreeMap<Address, S
         None if sighting.and_then(down_since).is_some() => ReplicationState::Down,
         None => ReplicationState::Unknown,
         Some(info) if info.is_syncing_or_loading() => ReplicationState::Syncing,
-        Some(info) if info.is_streaming() && group.is_linked(info, info_of) => ReplicationState::Streaming,
+        Some(info) if info.is_streaming() && receives_writes(group, address, seen) => ReplicationState::Streaming,
         Some(_) => ReplicationState::Disconnected,
     }
 }

@@ -47,9 +47,12 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
                 .contact_ms
                 .map(|ms| format!("unreachable for {}", format_duration(ms)));
             let silent = silent.unwrap_or_else(|| "has never been reached".to_owned());
-            format!("{} {silent}; {spare}", node.address)
+            format!(
+                "{} {silent}; {spare}. Start it, or: cfgserver node replace {}",
+                node.address, node.id
+            )
         }
-        _ => format!("are down; {spare}"),
+        _ => format!("are down; {spare}. Start them, or: cfgserver node replace ID"),
     };
     let brief = |number| format!("{} down", count_are(number, "node"));
     finding("node-down", "node", down.iter().map(|node| node.id), text, brief)
@@ -225,8 +228,11 @@ const COMPLAINT_RULES: [ComplaintRule; 8] = [
     (
         "many-clients",
         |told| told.many_clients,
-        ": new connections will soon be refused (--connections-max)",
-        ["is near the connection limit", "are near the connection limit"],
+        ", beyond which connections are refused: see CLIENT LIST, or raise connections-max",
+        [
+            "is at or near the connection limit",
+            "are at or near the connection limit",
+        ],
     ),
     (
         "slow-subscribers",

@@ -9,8 +9,8 @@ use cfgserver_state::Regions;
 
 use super::drains::is_downtime_expected;
 use super::findings::{finding, note, subject};
-use super::lag::replication_lag;
-use super::{Finding, NodeRow, RegionRow, StatusInput};
+use super::lag::{receives_writes, replication_lag};
+use super::{Finding, NodeRow, RegionRow, StatusInput, down_since};
 
 /// Maximum acceptable replication lag of a replica in a remote region.
 const BEHIND_MS_MAX: DurationMs = 60_000;
@@ -22,6 +22,10 @@ pub(super) struct RegionScan<'a> {
     /// The groups that each region could not take over, except those with a replica on a drained
     /// host there.
     lacking: BTreeMap<&'a str, Vec<&'a GroupName>>,
+    /// The regions in which any instance is not down.
+    alive: BTreeSet<&'a str>,
+    /// For each region with a primary that is down, a region that could take that group over.
+    heirs: BTreeMap<&'a str, &'a str>,
     /// The groups whose primary is outside their pool's home region.
     away: Vec<&'a GroupName>,
     /// The first lagging replica that cannot catch up on its own, with the reason.
@@ -62,14 +66,14 @@ impl<'a> RegionScan<'a> {
             }
             let sighting = seen.get(address).filter(|sighting| sighting.verdict == Verdict::Up);
             let info = sighting.and_then(|sighting| sighting.last_info.as_deref());
-            let Some(info) = info.filter(|info| info.role == Role::Replica && !info.sync_in_progress) else {
+            if info.is_none_or(|info| info.role != Role::Replica || info.sync_in_progress) {
                 continue;
-            };
+            }
             let lag = replication_lag(group, *address, seen).unwrap_or_default();
             let is_lost = seen
                 .get(&group.primary)
                 .is_some_and(|primary| primary.verdict.is_down());
-            let is_linked = group.is_linked(info, |address| seen.get(&address)?.last_info.as_deref());
+            let is_linked = receives_writes(group, *address, seen);
             if (is_linked || is_lost) && member.has_current_data() {
                 row.in_sync += u64::from(is_linked);
                 ready.insert(region);
@@ -80,6 +84,14 @@ impl<'a> RegionScan<'a> {
             if lag.bytes > row.behind_bytes {
                 (row.behind_bytes, row.behind_ms) = (lag.bytes, lag.ms);
                 row.furthest = group.name.to_string();
+            }
+        }
+        let is_down = |address: &Address| seen.get(address).and_then(down_since).is_some();
+        for address in group.members.keys().filter(|address| !is_down(address)) {
+            let region = regions.of_ip(address.ip);
+            self.alive.insert(region);
+            if is_down(&group.primary) && region != home && !region.is_empty() && !home.is_empty() {
+                self.heirs.insert(home, region);
             }
         }
         if sources.state.joined_of(&group.name).is_none() {
@@ -102,6 +114,8 @@ impl<'a> RegionScan<'a> {
     pub(super) fn append(&mut self, next: Self) {
         self.too_old = self.too_old.take().or(next.too_old);
         self.away.extend(next.away);
+        self.alive.extend(next.alive);
+        self.heirs.extend(next.heirs);
         self.unjoined += next.unjoined;
         for (region, groups) in next.unjoined_in {
             *self.unjoined_in.entry(region).or_default() += groups;
@@ -126,9 +140,12 @@ impl<'a> RegionScan<'a> {
         }
     }
 
-    /// Reports regions that are not ready for a takeover, and regions that lag too far.
+    /// Reports regions that are lost, are not ready for a takeover, or lag too far.
     pub(super) fn problems(&self) -> Vec<Finding> {
-        [self.lacking_copies(), self.behind()].into_iter().flatten().collect()
+        [self.lost(), self.lacking_copies(), self.behind()]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Returns a note on primaries outside their home region, whose clients must cross the
@@ -136,6 +153,16 @@ impl<'a> RegionScan<'a> {
     pub(super) fn away(&self) -> Option<Finding> {
         let text = || format!("{}: not in the home region: cfgserver region home", subject(&self.away));
         (!self.away.is_empty()).then(|| note("away-from-home", "note", text(), &self.away))
+    }
+
+    fn lost(&self) -> Option<Finding> {
+        let (region, heir) = self.heirs.iter().find(|(region, _)| !self.alive.contains(*region))?;
+        let text = format!(
+            "has primaries, and none of its instances replies. If it is lost, see the cost and move them: cfgserver region takeover {}",
+            shell::operand(heir)
+        );
+        let brief = |number| format!("{} unreachable", count_are(number, "region"));
+        finding("lost-region", "region", std::iter::once(region), text, brief)
     }
 
     fn lacking_copies(&self) -> Option<Finding> {

@@ -8,6 +8,7 @@ use cfgserver_model::{Address, DataDir, DurationMs, FullSyncRequest, Group, Inst
 
 use super::StatusInput;
 use super::judge::without_primary;
+use super::lag::stalled_ms;
 use super::suspects::PrimaryTrouble;
 
 /// A replica reconnects every second, and a primary starts its snapshot within five. The primary's INFO may be ten seconds old.
@@ -24,6 +25,12 @@ pub(super) fn why_stuck(
     setups: &InstanceSetups,
 ) -> Option<String> {
     let replica = seen.get(&address)?;
+    if let Some(ms) = stalled_ms(group, address, seen) {
+        return Some(format!(
+            "is not in sync: its offset has stood still for at least {}, while the primary's has moved. Check the network between them",
+            format_duration(ms)
+        ));
+    }
     let unlinked = replica.trend.unlinked?;
     let (source_address, source) = serving_source(sources, group, replica, seen)?;
     let (info, source_info) = (replica.last_info.as_deref()?, source.last_info.as_deref()?);

@@ -4,18 +4,12 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::{BRAKE_HOLD_MS, FailoverBlocker, failover_blocker};
 use cfgserver_model::text::format_duration;
-use cfgserver_model::{
-    Address, DurationMs, Group, Instant, LinkState, RedisClusterSnapshot, ShardNumber, Sighting, Verdict,
-};
+use cfgserver_model::{Address, DurationMs, Group, Instant, RedisClusterSnapshot, ShardNumber, Sighting};
 use serde::Serialize;
 
 use crate::status::judge::{has_successor, without_primary};
 use crate::status::{StatusInput, nodes};
 
-/// A PING that is unanswered for this long is more than a slow reply.
-const UNANSWERED_MS_MIN: DurationMs = 1_000;
-/// A healthy primary is probed at least every 3 s, so a shorter gap between replies shows nothing.
-const REPLY_GAP_MS_MIN: DurationMs = 4_000;
 const NO_CANDIDATE: &str = "no replica can be promoted";
 
 /// Why a primary that still counts as up serves no client.
@@ -28,7 +22,7 @@ pub(super) enum PrimaryTrouble {
 impl PrimaryTrouble {
     pub(super) fn of(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Self> {
         let sighting = seen.get(&group.primary)?;
-        let trouble = match silent_since(sighting, sources.now) {
+        let trouble = match sighting.silent_since(sources.now) {
             // A node that has stalled may not have read the reply yet.
             Some(_) if sources.node.stalled_since.is_some() && !sighting.refused => return None,
             Some(since) => Self::Silent { since },
@@ -177,24 +171,6 @@ impl Suspect {
             blocker: self.blocker.as_deref(),
         }
     }
-}
-
-/// Returns since when an instance that still counts as up has not replied. The age of the last reply is not enough: a node may
-/// probe a healthy primary only once a minute.
-fn silent_since(sighting: &Sighting, now: Instant) -> Option<Instant> {
-    // An instance that rejects this node does reply, and is reported for that.
-    if sighting.verdict != Verdict::Up || sighting.refusal().is_some() {
-        return None;
-    }
-    let is_connected = sighting.link == LinkState::Connected;
-    if let Some(sent_at) = sighting.ping_sent_at
-        && now.since(sent_at) >= UNANSWERED_MS_MIN
-    {
-        return Some(if is_connected { sent_at } else { sighting.ok_reply_at });
-    }
-    let has_failed = !is_connected || (sighting.error.is_some() && sighting.info_error().is_none());
-    let is_late = now.since(sighting.ok_reply_at) >= REPLY_GAP_MS_MIN;
-    ((sighting.refused && !is_connected) || (has_failed && is_late)).then_some(sighting.ok_reply_at)
 }
 
 #[cfg(test)]

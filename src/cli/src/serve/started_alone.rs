@@ -19,7 +19,7 @@ pub(super) async fn watch(node: &Node, config: &ServeConfig) -> Infallible {
     let clock = Clock::start();
     let board = node.board();
     while !board.state().has_had_several_nodes() {
-        let is_alone = board.status().leads() && board.status().peers.is_empty();
+        let is_alone = board.state().nodes().len() == 1 && board.status().peers.is_empty();
         let is_misplaced = is_alone && expects_others(config);
         let was_misplaced = std::mem::replace(&mut lock(&board.complaints).started_alone, is_misplaced);
         if is_misplaced && !was_misplaced {

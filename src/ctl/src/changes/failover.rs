@@ -181,6 +181,10 @@ impl Failover<'_> {
     async fn switch_over(&self, group: &GroupStatus) -> anyhow::Result<u8> {
         let warnings = self.warn_of_rejoining(group);
         if self.options.check {
+            // A real run just tries, because the permission may have been granted since the last check.
+            if !group.cannot_switch_over.is_empty() {
+                bail!(CommandRefused(group.cannot_switch_over.clone()));
+            }
             self.tell(&format!(
                 "{}: no writes will be lost.",
                 change(group, self.target(group))

@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use cfgserver_api::status::{
-    ConfirmedWrites, GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, OLD_DATA_HINT,
+    ConfirmedWrites, Finding, GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, OLD_DATA_HINT,
 };
-use cfgserver_model::text::{format_duration, shell};
+use cfgserver_model::text::{format_duration, shell, truncate};
+use cfgserver_state::sentinel::MISSING_USERS;
 
 use super::columns::{Column, ColumnAlign, head, lag, memory, table, without_leader};
 use super::show::health_label;
@@ -14,8 +15,8 @@ use crate::fleet_file::PlanDetail;
 /// A longer reason is shortened in the title, and given whole below it.
 const TITLE_REASON_BYTES: usize = 160;
 
-/// Formats a group's status, including the `explained` lines from `CFG EXPLAIN`.
-pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
+/// Formats a group's status. Only the full form has all `explained` lines from `CFG EXPLAIN`, and the hints.
+pub fn show_group(status: &GroupStatus, explained: &[String], detail: PlanDetail) -> String {
     let servers: Vec<String> = status
         .servers
         .iter()
@@ -37,8 +38,21 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
         _ = writeln!(text, "{}", without_leader(&status.source));
     }
     text.push('\n');
-    text.push_str(&findings(status, verdict.as_ref()));
-    text.push_str(&instances(&status.instances));
+    text.push_str(&findings(status, verdict.as_ref(), detail));
+    let has_details = detail == PlanDetail::Full || verdict.is_none();
+    text.push_str(&if has_details {
+        instances(&status.instances)
+    } else {
+        instances_in_brief(status)
+    });
+    if detail != PlanDetail::Full {
+        text.push_str(&failover_in_brief(status, explained));
+        let more = shell::operand_with(&status.name, "--full");
+        return format!(
+            "{}Votes, offsets and hints: cfgserver status {more}\n",
+            with_one_hint(&text, status)
+        );
+    }
     text.push_str("\nFailover\n");
     for line in explained {
         _ = writeln!(text, "  {line}");
@@ -101,11 +115,19 @@ impl GroupVerdict {
 }
 
 /// Lists the problems and warnings that the title does not have already.
-fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>) -> String {
+fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>, detail: PlanDetail) -> String {
     let mut lines = Vec::new();
     let in_title = |text: &str| verdict.is_some_and(|verdict| text.ends_with(verdict.short_reason()));
-    for problem in status.problems.iter().filter(|problem| !in_title(&problem.text)) {
-        lines.push(format!("!  {}  {}\n", problem.what, problem.text));
+    let problems: Vec<_> = status
+        .problems
+        .iter()
+        .filter(|problem| !in_title(&problem.text))
+        .collect();
+    for (place, problem) in problems.iter().enumerate() {
+        match problems[..place].iter().find(|earlier| earlier.text == problem.text) {
+            Some(earlier) => lines.push(format!("!  {}  the same as {}\n", problem.what, earlier.what)),
+            None => lines.push(format!("!  {}  {}\n", problem.what, problem.text)),
+        }
     }
     if status.problems.is_empty() {
         let whole = verdict.filter(|verdict| !in_title(&verdict.why));
@@ -117,14 +139,19 @@ fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>) -> String {
         lines.extend(refusals.map(|reason| format!("!  refuses writes: {reason}\n")));
     }
     for warning in &status.warnings {
-        if !status.problems.iter().any(|problem| problem.text.contains(warning)) {
+        let repeats = |problem: &Finding| {
+            problem.text.contains(warning) || problem.kind == "missing-users" && warning.starts_with(MISSING_USERS)
+        };
+        if !status.problems.iter().any(repeats) {
             lines.push(format!("!  {warning}\n"));
         }
     }
     if status.condition.health == GroupHealth::Ok && !status.held_back.is_empty() {
         lines.push(format!("   no automatic failover now: {}\n", status.held_back));
     }
-    lines.extend(status.notes.iter().map(|note| format!("   {note}\n")));
+    if detail == PlanDetail::Full || verdict.is_none() {
+        lines.extend(status.notes.iter().map(|note| format!("   {note}\n")));
+    }
     if !lines.is_empty() {
         lines.push("\n".to_owned());
     }
@@ -161,6 +188,54 @@ fn instances(rows: &[InstanceRow]) -> String {
         ("STATE", ColumnAlign::Left, &state),
     ];
     table(columns, rows, PlanDetail::Full, rows.len(), "", 0)
+}
+
+/// Lists the instances with few columns, so that the table is not split on a terminal.
+fn instances_in_brief(status: &GroupStatus) -> String {
+    const ERROR_BYTES_MAX: usize = 60;
+    let short_state = |row: &InstanceRow| {
+        let mut row = row.clone();
+        if row.last_error.len() > ERROR_BYTES_MAX {
+            row.last_error = format!("{}...", truncate(&row.last_error, ERROR_BYTES_MAX));
+        }
+        state(&row)
+    };
+    let columns: &[Column<'_, InstanceRow>] = &[
+        ("INSTANCE", ColumnAlign::Left, &|row| row.address.clone()),
+        ("HOST NAME", ColumnAlign::Left, &|row| row.host_name.clone()),
+        ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
+        ("LAG", ColumnAlign::Right, &|row| lag(row.behind_bytes, row.behind_ms)),
+        ("STATE", ColumnAlign::Left, &short_state),
+    ];
+    table(
+        columns,
+        &status.instances,
+        PlanDetail::Full,
+        status.instances.len(),
+        "",
+        0,
+    )
+}
+
+/// Returns the lines that say what happens next, if the group needs a primary, and the protection in force.
+fn failover_in_brief(status: &GroupStatus, explained: &[String]) -> String {
+    let mut text = "\n".to_owned();
+    if status.condition.health == GroupHealth::NoPrimary {
+        let is_outlook = |line: &&String| line.starts_with("next attempt:") || line.starts_with("decision");
+        for line in explained.iter().filter(is_outlook) {
+            _ = writeln!(text, "{line}");
+        }
+    }
+    if let Some(confirmed) = &status.confirmed_writes
+        && confirmed.degraded.is_empty()
+    {
+        _ = writeln!(
+            text,
+            "confirming-replicas {} is in force, and a failover would wait for no instance.",
+            confirmed.asked
+        );
+    }
+    text
 }
 
 pub(super) fn role(row: &InstanceRow) -> &'static str {

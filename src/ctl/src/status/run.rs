@@ -233,7 +233,12 @@ async fn one_group(
         }
     };
     frame.set(options.json, &status, || {
-        nodes.with_node_options(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
+        let explained = status.explained.as_deref().unwrap_or_default();
+        nodes.with_node_options(&show_group(
+            &status,
+            explained,
+            PlanDetail::from_full_flag(options.full),
+        ))
     })?;
     Ok(GroupVerdict::of(&status).map_or(EXIT_OK, |_| EXIT_PENDING))
 }

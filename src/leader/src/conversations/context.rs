@@ -14,7 +14,7 @@ use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
     Address, ClockReading, DurationMs, Group, GroupId, HostName, InstanceSetups, Instant, NodeId, RedisClusterName,
-    RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
+    RedisClusterSnapshot, RequestedBy, RequiredCommand, Revision, Sighting, Sightings, Term,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
@@ -149,8 +149,8 @@ impl FleetObservations for LeaderObservations<'_> {
         sightings.foreign_sentinels(group, self.now).first().copied()
     }
 
-    fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
-        self.context.sightings().lacking_logins(group)
+    fn refused(&self, group: &Group) -> BTreeMap<Address, Vec<RequiredCommand>> {
+        self.context.sightings().refused(group)
     }
 
     fn setups(&self, group: &Group) -> InstanceSetups {

@@ -12,13 +12,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::planner::{diverged_writes, effective_fork, is_passed_on, surplus_report};
+use cfgserver_failover::planner::{diverged_writes, effective_fork, is_passed_on, is_proven_lossless, surplus_report};
 use cfgserver_model::replies::{OrderError, count_data_requests, info_number};
 use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
 use cfgserver_model::{
     Address, AofState, DurationMs, Fork, Group, InstanceConnectInfo, InstanceInfo, LossCount, LostWrites,
-    NodeLostWritesFile, Role, RunId, Verdict, WriteLoss,
+    NodeLostWritesFile, Role, RunId, Switch, Verdict, WriteLoss,
 };
 use cfgserver_state::{Command, EVIDENCE_LEVEL, FORKS_LEVEL};
 
@@ -72,7 +72,11 @@ impl PendingResync<'_> {
         let seen = context.sightings().sighting(self.group.id, self.address);
         let streamed = seen.and_then(|seen| seen.streamed_by(&info).cloned());
         let has_run_ids = context.state().header().level >= EVIDENCE_LEVEL;
+        let has_lost_nothing = self.was_left_without_loss(&info, streamed.as_deref(), primary.as_deref());
         if info.role == Role::Replica {
+            if has_lost_nothing && info.data_offset() <= InstanceInfo::NO_OFFSET {
+                return (WritePause::NotPaused, None);
+            }
             // A replica's writes are reported when the primary that it replicates from is demoted. That never happens
             // to a keeper, a quarantined member or a replica, and an unreachable member may be one of them by now.
             let is_accounted_later = |source| {
@@ -104,8 +108,9 @@ impl PendingResync<'_> {
         // A former primary's first return is still reported, because its last writes may be gone.
         let is_first_return =
             own.switch.is_some() && self.group.lost.as_ref().is_none_or(|known| known.switch != own.switch);
-        let has_only_copies =
-            streamed.is_some_and(|replid| is_passed_on(self.group, &replid)) || info.keys == 0 && !is_first_return;
+        let has_only_copies = has_lost_nothing
+            || streamed.is_some_and(|replid| is_passed_on(self.group, &replid))
+            || info.keys == 0 && !is_first_return;
         let held = match info.release.supports_write_pause() {
             true => self.hold(connection).await.map_err(|error| {
                 let refused = "it does not hold its writes back";
@@ -159,6 +164,31 @@ impl PendingResync<'_> {
             confirmed: None,
         };
         (writes, Some(lost))
+    }
+
+    /// Whether this instance has restarted with data from before a failover that is proven to have lost nothing. It was the primary then,
+    /// or a replica of the history `streamed`.
+    fn was_left_without_loss(
+        &self,
+        info: &InstanceInfo,
+        streamed: Option<&str>,
+        primary: Option<&InstanceInfo>,
+    ) -> bool {
+        let context = self.fence.context;
+        let is_its_switch = |switch: &&Switch| match streamed {
+            Some(replid) => switch.fork.as_ref().is_some_and(|fork| *fork.replid == *replid),
+            None => switch.from == self.address,
+        };
+        let Some(switch) = self.group.switches.iter().rfind(is_its_switch) else {
+            return false;
+        };
+        let (Some(fork), Some(former)) = (&switch.fork, context.sightings().sighting(self.group.id, switch.from))
+        else {
+            return false;
+        };
+        let is_kept = effective_fork(self.group, fork, primary).as_ref() == Some(fork);
+        let restarted = (switch.from == self.address).then_some(info);
+        is_kept && is_proven_lossless(&context.state(), self.group, switch, &former, restarted)
     }
 
     /// Reports the writes accepted since startup by a process that replaced the one the group knew,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cfgserver_failover::successors;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::request;
 use cfgserver_model::{
@@ -12,15 +13,13 @@ use cfgserver_model::{
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_state::State;
-use cfgserver_state::sentinel::warnings;
+use cfgserver_state::sentinel::warnings_without_users;
 
 use crate::conversations::{Fence, LeaderContext, QUERY_TIMEOUT, all, config_files};
 
 /// How long to wait for the probes of a group that has just been added.
 const DISCOVERY_MS: DurationMs = 2_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Modules that are part of the server, and so are not written to its file.
-const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
 
 /// Replies with one sentence for each fault, as a JSON array. Without `rewrites` it only reads: a rewrite undoes an edit of the file
 /// that waits for a restart, and makes Redis ignore later edits of `requirepass`.
@@ -44,7 +43,6 @@ pub async fn check_setup(
     let mut unread = seen.clone();
     unread.retain(|address, _| !setups.contains_key(address));
     let mut faults = SetupFault::of_access(&group, &unread, &setups);
-    faults.extend(SetupFault::of_rights(&group, &seen, &setups));
     let mut trials = Vec::new();
     for (address, sighting) in seen.iter().filter(|_| rewrites) {
         trials.push(try_rewrite(context, &group, *address, sighting));
@@ -55,7 +53,10 @@ pub async fn check_setup(
     let hidden = setups.iter().filter(|(_, setup)| setup.login.is_none());
     faults.extend(hidden.map(|(address, _)| (*address, SetupFault::LoginUnchecked)));
     let mut sentences = SetupFault::describe_all(name, &faults);
-    sentences.extend(warnings(&group, usize::MAX, context.sightings()));
+    for difference in successors::compare(&group, &seen, &setups) {
+        sentences.push(format!("{} {}", difference.successor, difference.text));
+    }
+    sentences.extend(warnings_without_users(&group, usize::MAX, context.sightings()));
     if rewrites && !group.config.rewrites_config {
         sentences.push("CONFIG REWRITE was not tested, because the group has config-rewrite no".to_owned());
     }
@@ -111,7 +112,8 @@ async fn try_rewrite(
         is_member && is_managed && group.config.rewrites_config && info.config_file.is_some() && !info.loading
     };
     let is_overdue = group.failed_rewrites.contains_key(&info.run_id);
-    if !is_desired(&context.state(), info) || has_loaded_modules(&sighting.info_text()) && !is_overdue {
+    // A rewrite saves the modules of the command line too, and Redis then refuses to start because it loads them twice.
+    if !is_desired(&context.state(), info) || !info.capacity.modules.is_empty() && !is_overdue {
         return None;
     }
     let login = InstanceConnectInfo::new(address, &group.config);
@@ -134,13 +136,4 @@ async fn try_rewrite(
         }
         Err(_) => None,
     }
-}
-
-/// A rewrite saves the modules of the command line too, and Redis then refuses to start because it loads them twice.
-fn has_loaded_modules(info: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(info);
-    let mut names = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
-    names.any(|name| !BUILT_IN_MODULES.contains(&name))
 }

@@ -9,7 +9,8 @@ use cfgserver_failover::planner::{PromotionRisk, promotion_risk};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::format_duration;
 use cfgserver_model::{
-    Address, ClockReading, DurationMs, Group, GroupId, Instant, SetupFault, Sighting, Timestamp, Verdict,
+    Address, ClockReading, DurationMs, Group, GroupId, Instant, RequiredCommand, SetupFault, Sighting, Timestamp,
+    Verdict,
 };
 use cfgserver_protocol::DrainRequest;
 use cfgserver_redis_cluster::ClusterInput;
@@ -67,6 +68,7 @@ pub fn check_drain(
     let groups: BTreeSet<GroupId> = request.hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
     for group in groups.iter().filter_map(|id| state.group(*id)) {
         check.group(group, &seen.sightings(group.id), seen.foreign_sentinel(group.id));
+        check.permissions(group, seen);
         check.routing(group, seen);
         check.rejoining(group, seen);
     }
@@ -266,6 +268,15 @@ impl DrainCheck<'_> {
         self.copies.insert(group.id, copies);
     }
 
+    /// Checks that the nodes may send what a switchover needs.
+    fn permissions(&mut self, group: &Group, seen: &dyn FleetObservations) {
+        if self.takes_away(group, group.primary)
+            && let Some(why) = RequiredCommand::switchover_blocker(group, &seen.refused(group))
+        {
+            self.note(DrainBlockerKind::LeftAlone, &group.name, why);
+        }
+    }
+
     /// Warns of the instances on the hosts that could not replicate afterwards.
     fn rejoining(&mut self, group: &Group, seen: &dyn FleetObservations) {
         let setups = seen.setups(group);
@@ -309,9 +320,13 @@ impl DrainCheck<'_> {
         let Some(settings) = self.settings.get(&next) else {
             return self.unread_settings(group, (next, copies), seen);
         };
-        for (kind, why) in
-            settings.promotion_blockers(settings.fixed_minimum(group), self.settings.get(&group.primary), copies)
-        {
+        let others = InstanceSettings::of_other_successors(group, next, self.settings);
+        for (kind, why) in settings.promotion_blockers(
+            settings.fixed_minimum(group),
+            self.settings.get(&group.primary),
+            &others,
+            copies,
+        ) {
             self.note(kind, &group.name, format!("{next} {why}"));
         }
         let info = |address: &Address| seen.get(address)?.last_info.as_deref();

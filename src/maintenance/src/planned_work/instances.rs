@@ -9,7 +9,7 @@ use cfgserver_failover::planner::{
     missing_keys, needs_upgrade, promotion_blocker, promotion_risk, select, stranded_replica,
 };
 use cfgserver_model::{
-    Address, ClockReading, Group, InstanceInfo, Instant, Member, MinimumProblem, Role, Sighting, Verdict,
+    Address, ClockReading, Group, InstanceInfo, InstanceSetup, Instant, Member, MinimumProblem, Role, Sighting, Verdict,
 };
 use cfgserver_state::{BEFORE_PROMOTION, State};
 
@@ -95,7 +95,7 @@ impl<'a> GroupView<'a> {
 
     /// Returns a blocker if clients of the current primary could not authenticate at this instance.
     fn lacks_users(self, address: Address) -> Option<String> {
-        let users = self.logins?.lacking_logins(self.group).remove(&address)?;
+        let users = InstanceSetup::locked_out_users(self.group, &self.logins?.setups(self.group)).remove(&address)?;
         let users = users.join(", ");
         Some(format!(
             "lacks users of the primary, or has different passwords for them: {users}"

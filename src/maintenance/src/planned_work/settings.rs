@@ -1,8 +1,10 @@
 //! The Redis settings that determine the impact of rebooting an instance.
 
+use std::collections::BTreeMap;
+
 use cfgserver_model::replies::setting_value;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Group, InstanceUsers, Instant};
+use cfgserver_model::{Address, Group, InstanceUsers, Instant};
 
 use super::plan::DrainBlockerKind;
 
@@ -26,13 +28,32 @@ pub struct InstanceSettings {
 }
 
 impl InstanceSettings {
+    /// Returns the settings of a group's successors, except those of `next`.
+    pub(super) fn of_other_successors<'a>(
+        group: &Group,
+        next: Address,
+        all: &'a BTreeMap<Address, Self>,
+    ) -> Vec<&'a Self> {
+        group
+            .successors()
+            .filter(|other| *other != next)
+            .filter_map(|other| all.get(&other))
+            .collect()
+    }
+
     /// Returns a blocker if some of `primary`'s users could not authenticate here, or if this
-    /// instance would let anyone in. `None` also if the nodes may not read the users.
-    pub fn lacks_users(&self, primary: &Self) -> Option<String> {
+    /// instance would let anyone in. `None` also if the nodes may not read the users. `others` are the further successors.
+    pub fn lacks_users(&self, primary: &Self, others: &[&Self]) -> Option<String> {
         let (own, wanted) = self.logins.as_ref().zip(primary.logins.as_ref())?;
         let is_open = own.allows_unauthenticated() && !wanted.allows_unauthenticated();
+        let all: Vec<_> = others
+            .iter()
+            .filter_map(|other| other.logins.as_ref())
+            .chain([own, wanted])
+            .collect();
         let users = own
-            .missing_from(wanted)
+            .locked_out(wanted, &all)
+            .into_iter()
             .filter(|user| !is_open || *user != InstanceUsers::DEFAULT_USER);
         let users = users.collect::<Vec<_>>().join(", ");
         let open = is_open.then(|| "requires no authentication, but the primary does".to_owned());
@@ -57,13 +78,14 @@ impl InstanceSettings {
         &self,
         minimum: u64,
         primary: Option<&Self>,
+        others: &[&Self],
         copies: u64,
     ) -> Vec<(DrainBlockerKind, String)> {
         let left = copies.saturating_sub(1);
         let too_few =
             (minimum >= copies).then(|| format!("has min-replicas-to-write {minimum}, but only {left} would be left"));
         let too_few = too_few.map(|why| (DrainBlockerKind::MinReplicas, why));
-        let users = primary.and_then(|primary| self.lacks_users(primary));
+        let users = primary.and_then(|primary| self.lacks_users(primary, others));
         too_few
             .into_iter()
             .chain(users.map(|why| (DrainBlockerKind::MissingUsers, why)))

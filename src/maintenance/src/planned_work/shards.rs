@@ -115,8 +115,14 @@ impl ShardCheck<'_> {
         self.plan.shard_moves += u64::from(moves);
         self.plan.moves += u64::from(moves);
         let settings = self.settings.get(&next.address);
-        let against = settings
-            .map(|its| its.promotion_blockers(its.min_replicas_to_write, self.settings.get(&primary.address), copies));
+        let against = settings.map(|its| {
+            its.promotion_blockers(
+                its.min_replicas_to_write,
+                self.settings.get(&primary.address),
+                &[],
+                copies,
+            )
+        });
         let against = against.into_iter().flatten();
         self.found
             .extend(against.map(|(kind, why)| (kind, what.clone(), format!("{} {why}", next.address))));

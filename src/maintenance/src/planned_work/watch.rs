@@ -21,7 +21,7 @@ use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
     Address, ClockReading, Drain, DrainStage, DurationMs, Group, GroupId, InstanceSetups, Instant, Member, NodeId,
-    RedisClusterName, RedisClusterSnapshot, Revision, Sighting,
+    RedisClusterName, RedisClusterSnapshot, RequiredCommand, Revision, Sighting,
 };
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::proxies::Subscribers;
@@ -86,8 +86,8 @@ pub trait FleetObservations {
     fn foreign_sentinel(&self, _group: GroupId) -> Option<Address> {
         None
     }
-    /// Returns, for each replica of a group, the primary's users that could not authenticate there.
-    fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
+    /// Returns the commands that each member of a group is known to deny.
+    fn refused(&self, _group: &Group) -> BTreeMap<Address, Vec<RequiredCommand>> {
         BTreeMap::new()
     }
     /// Returns the setup of each member of a group that has been checked.

@@ -103,6 +103,11 @@ impl GroupConfig {
         self.busy_down_after_ms.max(self.effective_down_after_ms())
     }
 
+    /// Whether instances must start fenced, and no file is written for that. Only `cfgserver run` can then do it.
+    pub fn needs_supervision(&self) -> bool {
+        self.confirming_replicas > 0 && !self.rewrites_config
+    }
+
     /// Returns why cfgserver takes no automatic action on the group at wall-clock time `wall`, or
     /// `None` if it does.
     pub fn unmanaged_reason(&self, wall: Timestamp) -> Option<UnmanagedReason> {

@@ -1,7 +1,9 @@
 //! The Redis commands that cfgserver needs on the instances. An instance may deny one to
 //! cfgserver's user through its ACL, or to all users because the command is disabled or renamed.
 
-use crate::InstanceSetup;
+use std::collections::BTreeMap;
+
+use crate::{Address, Group, InstanceSetup};
 
 /// The result of checking access to an instance: the commands that it denies to cfgserver, and its
 /// setup.
@@ -35,7 +37,7 @@ impl RequiredCommand {
     pub const PAUSE: Self = Self::new(
         "CLIENT PAUSE",
         "CLIENT PAUSE 0 WRITE",
-        Some("a switchover may lose acknowledged writes"),
+        Some("a switchover needs FAILOVER instead, and fails without both"),
     );
     /// Redis before 6.2 has no FAILOVER, and cfgserver does not need it there.
     pub const FAILOVER: Self = Self::new("FAILOVER", "FAILOVER ABORT", None);
@@ -54,6 +56,10 @@ impl RequiredCommand {
         "CONFIG GET timeout",
         Some("nothing is known of min-replicas-to-write before a drain"),
     );
+    const CLIENT_LIST: Self = Self::new("CLIENT LIST", "CLIENT LIST", None);
+    const NUMSUB: Self = Self::new("PUBSUB NUMSUB", "PUBSUB NUMSUB", None);
+    /// What the nodes need to be sure that no Sentinel is connected. Without `MULTI`, nothing is known of the other two.
+    pub const FOR_SENTINELS: [Self; 3] = [Self::CLIENT_LIST, Self::NUMSUB, Self::MULTI];
     /// What the leader needs on a primary with `confirming-replicas`.
     pub const FOR_MINIMUM: [Self; 2] = [Self::CONFIG_GET, Self::CONFIG_SET];
 
@@ -70,12 +76,28 @@ impl RequiredCommand {
         Self::CONFIG_SET,
         Self::CONFIG_GET,
         Self::new("CLIENT UNPAUSE", "CLIENT UNPAUSE", None),
-        Self::new("CLIENT LIST", "CLIENT LIST", None),
+        Self::CLIENT_LIST,
         Self::new("CLIENT SETNAME", "CLIENT SETNAME cfgserver", None),
         Self::FAILOVER,
-        Self::new("PUBSUB NUMSUB", "PUBSUB NUMSUB", None),
+        Self::NUMSUB,
         Self::new("SCRIPT KILL", "SCRIPT KILL", None),
     ];
+
+    /// Returns why a switchover would fail, given the commands that each member denies.
+    pub fn switchover_blocker(group: &Group, refused: &BTreeMap<Address, Vec<Self>>) -> Option<String> {
+        let denies = |address: Address, command: Self| refused.get(&address).is_some_and(|all| all.contains(&command));
+        let primary = group.primary;
+        if denies(primary, Self::PAUSE) && denies(primary, Self::FAILOVER) {
+            return Some(format!(
+                "{primary} denies the nodes CLIENT PAUSE and FAILOVER (NOPERM), so it cannot hand over. Grant their user +client|pause \
+                 +client|unpause +failover"
+            ));
+        }
+        let first = group.successors().next()?;
+        let all_deny = group.successors().all(|address| denies(address, Self::SLAVEOF));
+        all_deny
+            .then(|| format!("{first} denies the nodes SLAVEOF, so it cannot be promoted. Grant their user +slaveof"))
+    }
 
     const fn new(command: &'static str, trial: &'static str, loss: Option<&'static str>) -> Self {
         Self {

@@ -27,6 +27,8 @@ pub struct ReplicationTrend {
     pub unlinked: Option<Unlinked>,
     /// The latest full resyncs that replicas have requested from this process, oldest first.
     pub full_syncs: Vec<FullSyncRequest>,
+    /// The last two INFO replies show a replica with a link, and the same offset.
+    pub is_standing_still: bool,
     rejected_writes: Option<RejectedWrites>,
 }
 
@@ -63,6 +65,8 @@ impl ReplicationTrend {
         if before.is_none() {
             *self = Self::default();
         }
+        self.is_standing_still =
+            info.is_streaming() && before.is_some_and(|before| before.replica_offset == info.replica_offset);
         let before = before.unwrap_or(info);
         self.follow_link(before, info, now);
         self.follow_rejected_writes(before, info, now);

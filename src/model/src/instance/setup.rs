@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::access::PasswordHash;
 use crate::replies::{ConnectionRefusal, is_temporary_error, setting_value};
 use crate::resp::Reply;
@@ -14,9 +16,11 @@ use crate::{Address, Group, GroupName, InstanceUsers, ServerRelease, Sighting};
 pub type InstanceSetups = BTreeMap<Address, Arc<InstanceSetup>>;
 
 /// What a new connection has learned of an instance's configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct InstanceSetup {
     /// Why the instance refused the last new connection. The other fields are then from an earlier one.
+    #[serde(skip)]
     pub refusal: Option<ConnectionRefusal>,
     /// The instance's users; `None` if they were not queried or may not be read.
     pub users: Option<InstanceUsers>,
@@ -26,10 +30,22 @@ pub struct InstanceSetup {
     pub login: Option<ReplicationLogin>,
     /// The lower limit in `client-output-buffer-limit replica`; `None` if it is unknown or there is none.
     pub replica_buffer_bytes: Option<u64>,
+    /// `databases`. This and the following are `None` if they are unknown.
+    pub databases: Option<u64>,
+    /// `min-replicas-to-write`.
+    pub min_replicas: Option<u64>,
+    /// Whether `tls-port` is set.
+    pub has_tls_port: Option<bool>,
+    /// `tls-replication`.
+    pub replicates_by_tls: Option<bool>,
+    /// Whether `tls-auth-clients` is `yes`.
+    pub demands_certificates: Option<bool>,
+    /// `replica-announce-ip` is known to be empty. `cfgserver run` always sets it.
+    pub is_unsupervised: bool,
 }
 
 /// `masteruser` and `masterauth`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationLogin {
     /// Empty for the default user.
     user: String,
@@ -59,8 +75,6 @@ pub enum SetupFault {
         /// Whether the instance serves clients without any password.
         is_open: bool,
     },
-    /// These users of the primary have fewer rights here.
-    FewerRights(Vec<String>),
     /// The instance could not load the data of `successor`, which may become the primary.
     OlderRelease {
         successor: Address,
@@ -72,26 +86,31 @@ pub enum SetupFault {
     /// The nodes may not send `CONFIG REWRITE`.
     RewriteDenied,
     NoPersistence,
-    /// The group's only replica has `min-replicas-to-write`.
-    NeedsReplica,
     /// `masterauth` cannot be read, or the instance logs in by certificate.
     LoginUnchecked,
 }
 
 impl InstanceSetup {
     /// The settings whose replies to `CONFIG GET` [`Self::read`] parses.
-    pub const NAMES: [&'static str; 5] = [
+    pub const NAMES: [&'static str; 11] = [
         "requirepass",
         "masteruser",
         "masterauth",
         "tls-auth-clients-user",
         "client-output-buffer-limit",
+        "databases",
+        "min-slaves-to-write",
+        "tls-port",
+        "tls-replication",
+        "tls-auth-clients",
+        "slave-announce-ip",
     ];
 
     /// Parses the replies for [`Self::NAMES`]. `users` is the result of `ACL LIST`.
     pub fn read(replies: &[Reply], users: Option<InstanceUsers>) -> Self {
         let value = |place: usize| replies.get(place).and_then(setting_value);
         let [password, replica_user, replica_password, certificate_field, buffers] = [0, 1, 2, 3, 4].map(value);
+        let [databases, min_replicas, tls_port, tls_replication, tls_auth_clients] = [5, 6, 7, 8, 9].map(value);
         // Before Redis 6 there is no `masteruser`, and `requirepass` is the only login.
         let only_password = password.filter(|_| replica_user.is_none());
         let logs_in_by_certificate = certificate_field.is_some_and(|field| field != "off");
@@ -104,15 +123,31 @@ impl InstanceSetup {
                 .map(|password| PasswordHash::of(password.as_bytes())),
             login: login.filter(|_| !logs_in_by_certificate),
             replica_buffer_bytes: buffers.and_then(replica_buffer_bytes),
+            databases: databases.and_then(|number| number.parse().ok()),
+            min_replicas: min_replicas.and_then(|number| number.parse().ok()),
+            has_tls_port: tls_port.map(|port| port != "0"),
+            replicates_by_tls: tls_replication.map(|value| value == "yes"),
+            demands_certificates: tls_auth_clients.map(|value| value == "yes"),
+            is_unsupervised: value(10) == Some(""),
         }
     }
 
-    /// Returns the users that have fewer rights here than on `primary`, if both run one release.
-    pub fn users_with_fewer_rights(&self, primary: &Self) -> Vec<String> {
-        let Some((own, wanted)) = self.users.as_ref().zip(primary.users.as_ref()) else {
-            return Vec::new();
-        };
-        own.with_fewer_rights(wanted).map(str::to_owned).collect()
+    /// Returns the users of a group's primary whose clients could not log in at each successor, if there are any.
+    pub fn locked_out_users(group: &Group, setups: &InstanceSetups) -> BTreeMap<Address, Vec<String>> {
+        let users_of = |address| setups.get(&address)?.users.as_ref();
+        let mut found = BTreeMap::new();
+        for address in group.successors() {
+            if let Some((own, primary)) = users_of(address).zip(users_of(group.primary))
+                && !std::ptr::eq(own, primary)
+            {
+                let all: Vec<_> = group.successors().filter_map(users_of).chain([primary]).collect();
+                let names = own.locked_out(primary, &all);
+                if !names.is_empty() {
+                    found.insert(address, names.into_iter().map(str::to_owned).collect());
+                }
+            }
+        }
+        found
     }
 
     /// Returns the fault of a `requirepass` that is not in force. A default user that is turned off needs none.
@@ -134,13 +169,6 @@ impl InstanceSetup {
             None => (source.password.is_some() && login.password.is_none()).then_some(LoginFault::Missing),
         }
     }
-}
-
-/// Returns the replicas that may become the primary.
-fn successors(group: &Group) -> impl Iterator<Item = Address> {
-    let replicas = group.replicas();
-    let successors = replicas.filter(|(_, member)| member.priority != Some(0) && member.quarantine.is_none());
-    successors.map(|(address, _)| *address)
 }
 
 fn release_of(seen: &BTreeMap<Address, Sighting>, address: Address) -> Option<&ServerRelease> {
@@ -215,30 +243,13 @@ impl SetupFault {
             address != group.primary && group.members.get(&address).is_some_and(|member| member.joining)
         };
         let setup = setups.get(&address).filter(|_| !is_joining(address))?;
-        let sources = std::iter::once(group.primary).chain(successors(group));
-        for source in sources.filter(|source| *source != address && !is_joining(*source)) {
+        let sources = std::iter::once(group.primary).chain(group.successors());
+        for source in sources.filter(|source| *source != address) {
             if let Some(fault) = setups.get(&source).and_then(|its| setup.login_fault_at(its)) {
                 return Some(Self::Login { fault, source });
             }
         }
         None
-    }
-
-    /// Returns the replicas that may become the primary, but would deny its clients or replicas something.
-    pub fn of_rights(
-        group: &Group,
-        seen: &BTreeMap<Address, Sighting>,
-        setups: &InstanceSetups,
-    ) -> Vec<(Address, Self)> {
-        let fault = |address: Address| {
-            let users = setups
-                .get(&address)?
-                .users_with_fewer_rights(setups.get(&group.primary)?);
-            let is_comparable = release_of(seen, address)?.is_of_series(release_of(seen, group.primary)?);
-            let is_joining = group.members.get(&address)?.joining;
-            (is_comparable && !is_joining && !users.is_empty()).then_some((address, Self::FewerRights(users)))
-        };
-        successors(group).filter_map(fault).collect()
     }
 
     /// Returns why the primary could not resync after a switch to `successor`. That is usual during an upgrade.
@@ -256,7 +267,7 @@ impl SetupFault {
         (!is_temporary_error(&error)).then_some(Self::UnwritableConfigFile(error))
     }
 
-    /// Returns the risks that may be intended: a restart costs a member its role or its data, or a failover ends without writes.
+    /// Returns the risks that may be intended: a restart costs a member its role or its data.
     pub fn of_trade_offs(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<(Address, Self)> {
         let mut faults = Vec::new();
         for (address, sighting) in seen {
@@ -268,12 +279,10 @@ impl SetupFault {
             if sighting.is_ephemeral() == Some(true) {
                 faults.push((*address, Self::NoPersistence));
             }
-            let is_only_replica = group.members.len() == 2 && *address != group.primary;
-            if is_only_replica && info.needs_replicas && !group.manages_minimum() {
-                faults.push((*address, Self::NeedsReplica));
-            }
         }
-        let is_older = successors(group).find_map(|successor| Self::of_release(group, seen, successor));
+        let is_older = group
+            .successors()
+            .find_map(|successor| Self::of_release(group, seen, successor));
         faults.extend(is_older.map(|fault| (group.primary, fault)));
         faults
     }
@@ -317,11 +326,6 @@ impl SetupFault {
                      match it"
                 )
             }
-            Self::FewerRights(users) => format!(
-                "gives fewer rights than the primary to {}, so commands would be denied after a failover. Compare ACL LIST on both, and \
-                 run the same ACL SETUSER on every instance",
-                users.join(", ")
-            ),
             Self::OlderRelease { successor, release } => format!(
                 "cannot load the data of {release}, which {successor} runs. After a switch to that replica it cannot resync until you \
                  upgrade it"
@@ -338,11 +342,6 @@ impl SetupFault {
             Self::RewriteDenied => {
                 "denies the nodes CONFIG REWRITE, so a restart undoes a change of its role. Grant \"+config|rewrite\" to their user, or \
                  tell them the command's name with the group's setting rename-command"
-                    .to_owned()
-            }
-            Self::NeedsReplica => {
-                "has min-replicas-to-write and is the only replica, so after a failover it refuses writes until the former primary is \
-                 back. Add a replica, or set \"min-replicas-to-write 0\""
                     .to_owned()
             }
             Self::LoginUnchecked => {

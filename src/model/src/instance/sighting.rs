@@ -13,6 +13,11 @@ use crate::{
     Timestamp, WriteMinimum, WriteRefusal,
 };
 
+/// A PING that is unanswered for this long is more than a slow reply.
+const UNANSWERED_MS_MIN: DurationMs = 1_000;
+/// A healthy primary is probed at least every 3 s, so a shorter gap between replies shows nothing.
+const REPLY_GAP_MS_MIN: DurationMs = 4_000;
+
 /// The verdict of one node about an instance (Sentinel's SDOWN).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Verdict {
@@ -154,6 +159,20 @@ pub struct InstanceInfo {
     /// keeps listing them for a minute.
     pub unresponsive_replicas: Vec<Address>,
     pub replication: ReplicationCounts,
+    pub capacity: Capacity,
+}
+
+/// What an instance offers its clients besides memory, and a successor would have to offer too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Capacity {
+    /// `maxclients`; 0 before Redis 6.2.
+    pub clients_max: u64,
+    /// The highest number of a database that has keys.
+    pub last_database: u64,
+    /// `maxmemory_policy` evicts only keys with a TTL.
+    pub evicts_only_volatile: bool,
+    /// The names of the loaded modules, without those that are part of the server.
+    pub modules: Vec<String>,
 }
 
 /// How many requests an instance has served.
@@ -351,6 +370,24 @@ impl Sighting {
             Verdict::Down { since } => Some(since.min(self.ok_reply_at)),
             Verdict::Unknown | Verdict::Up => None,
         }
+    }
+
+    /// Returns since when an instance that still counts as up has not replied. The age of the last reply is not enough: a node may
+    /// probe a healthy primary only once a minute.
+    pub fn silent_since(&self, now: Instant) -> Option<Instant> {
+        // An instance that rejects this node does reply, and is reported for that.
+        if self.verdict != Verdict::Up || self.refusal().is_some() {
+            return None;
+        }
+        let is_connected = self.link == LinkState::Connected;
+        if let Some(sent_at) = self.ping_sent_at
+            && now.since(sent_at) >= UNANSWERED_MS_MIN
+        {
+            return Some(if is_connected { sent_at } else { self.ok_reply_at });
+        }
+        let has_failed = !is_connected || (self.error.is_some() && self.info_error().is_none());
+        let is_late = now.since(self.ok_reply_at) >= REPLY_GAP_MS_MIN;
+        ((self.refused && !is_connected) || (has_failed && is_late)).then_some(self.ok_reply_at)
     }
 
     /// Whether the recorded process of a member has ended: its port is closed, or another process has it.

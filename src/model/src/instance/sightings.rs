@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{
-    Address, Group, GroupId, InstanceSetups, Instant, RedisClusterName, RedisClusterSnapshot, RequiredCommand, Sighting,
+    Address, Disputes, Group, GroupId, InstanceSetups, Instant, RedisClusterName, RedisClusterSnapshot,
+    RequiredCommand, Sighting,
 };
 
 /// One unit of work in building a large reply.
@@ -47,9 +48,9 @@ pub trait Sightings: Send + Sync {
         BTreeMap::new()
     }
 
-    /// Returns, per replica, the primary's ACL users that could not authenticate there.
-    fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
-        BTreeMap::new()
+    /// Returns the instances that the nodes see differently.
+    fn disputes(&self) -> Arc<Disputes> {
+        Arc::default()
     }
 
     /// Returns the setup of each member that this node has checked.

@@ -4,16 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::access::PasswordHash;
 
 /// Stored in place of password hashes for a user that needs no password.
 const NO_PASSWORD: &str = "nopass";
 
 /// The users that can authenticate to a Redis instance. `Debug` shows only their number.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceUsers(BTreeMap<String, User>);
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct User {
     /// Password hashes, or [`NO_PASSWORD`].
     passwords: BTreeSet<String>,
@@ -22,6 +24,21 @@ struct User {
 }
 
 impl User {
+    /// Whether the rules name any key or channel. Redis 6.2 grants all channels by default, so those count only with their commands.
+    fn reaches_data(&self) -> bool {
+        let is_pubsub = |rule: &str| ["+@all", "+@pubsub", "+publish", "+subscribe"].contains(&rule);
+        self.rights
+            .iter()
+            .any(|rule| rule.starts_with(['~', '%']) || is_pubsub(rule))
+    }
+
+    fn looks_like_a_writer(&self) -> bool {
+        self.reaches_data()
+            && ["+@all", "+@write", "+set"]
+                .iter()
+                .any(|rule| self.rights.contains(*rule))
+    }
+
     /// Whether the rules of `other` permit something that these may deny. Only the text is compared, so two
     /// spellings of the same rights differ.
     fn lacks_rights_of(&self, other: &Self) -> bool {
@@ -106,6 +123,32 @@ impl InstanceUsers {
         lacking.map(|(name, _)| name.as_str())
     }
 
+    /// Whether a user seems to have a password of its own on each of these instances, as an exporter has. No client that follows the
+    /// primary can use such a user. A password that was changed on only some instances must not pass for that.
+    pub fn is_per_host(name: &str, instances: &[&Self]) -> bool {
+        let users: Vec<&User> = instances.iter().filter_map(|instance| instance.0.get(name)).collect();
+        if name == Self::DEFAULT_USER || users.len() < instances.len() {
+            return false;
+        }
+        if !users.iter().any(|user| user.reaches_data()) {
+            return true;
+        }
+        let mut passwords = BTreeSet::new();
+        let all_differ = users
+            .iter()
+            .flat_map(|user| &user.passwords)
+            .all(|password| passwords.insert(password));
+        // Two instances differ after a forgotten change too.
+        all_differ && (users.len() > 2 || !users.iter().any(|user| user.looks_like_a_writer()))
+    }
+
+    /// Returns the users of `primary` whose clients could not log in here after a switch. `group` has all instances, these two included.
+    pub fn locked_out<'a>(&'a self, primary: &'a Self, group: &[&Self]) -> Vec<&'a str> {
+        self.missing_from(primary)
+            .filter(|name| !Self::is_per_host(name, group))
+            .collect()
+    }
+
     /// Returns the users that exist here, but lack rights that they have in `other`. Each release lists the same rights in
     /// its own way, so the result holds only for instances of one release.
     pub fn with_fewer_rights<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
@@ -167,6 +210,27 @@ mod tests {
                 own.with_fewer_rights(&other).count() > 0,
                 has_fewer,
                 "{primary} | {replica}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_password_for_each_host_is_told_from_a_forgotten_change() {
+        for (name, rights, passwords, is_per_host) in [
+            ("exporter", "&* +info", &["a", "b", "b"][..], true),
+            ("exporter", "~* +info +get", &["a", "b"], true),
+            ("admin", "~* +@all", &["a", "b", "c"], true),
+            ("shop", "~* +@all", &["a", "b"], false),
+            ("shop", "~* +@read", &["a", "b", "b"], false),
+            ("default", "~* +@all", &["a", "b", "c"], false),
+        ] {
+            let parse = |password| InstanceUsers::parse([format!("user {name} on #{password} {rights}").as_str()]);
+            let all: Vec<InstanceUsers> = passwords.iter().map(parse).collect();
+            let all: Vec<&InstanceUsers> = all.iter().collect();
+            assert_eq!(
+                InstanceUsers::is_per_host(name, &all),
+                is_per_host,
+                "{name} {rights} {passwords:?}"
             );
         }
     }

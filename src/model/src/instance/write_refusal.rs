@@ -2,7 +2,7 @@
 
 /// A reason, visible in INFO, why a primary rejects writes. `OOM`, `MISCONF` and `NOREPLICAS` are
 /// the error prefixes that clients receive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum WriteRefusal {
     /// `OOM`: `maxmemory` is reached, and nothing can be evicted.
     Memory {

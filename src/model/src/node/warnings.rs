@@ -29,6 +29,9 @@ pub struct NodeWarnings {
     /// The node's options name other nodes, but its cluster has never had any.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub started_alone: bool,
+    /// Some instance does not reply to the node. That is no problem of the node, but makes the others compare their views.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub misses_instances: bool,
 }
 
 impl NodeWarnings {

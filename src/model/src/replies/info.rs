@@ -15,8 +15,8 @@ use std::sync::Arc;
 use crate::resp::info_fields;
 use crate::text::truncate;
 use crate::{
-    AckingReplicas, Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
-    NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
+    AckingReplicas, Address, AofState, Capacity, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
+    MemorySizes, NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -95,6 +95,7 @@ struct RawInfoFields {
     silent_replicas: Vec<Address>,
     acking_replicas: AckingReplicas,
     replication: ReplicationCounts,
+    capacity: Capacity,
 }
 
 /// Parses an INFO reply. Unknown lines are skipped, unreadable values count as missing, and of a repeated field the
@@ -146,7 +147,8 @@ impl RawInfoFields {
             "rdb_last_bgsave_status" => self.snapshot_failed = value == "err",
             "aof_last_write_status" => self.log_failed = value == "err",
             "min_slaves_good_slaves" => self.needs_replicas = true,
-            "module" => self.has_module_against_atomic |= !value.contains("handle-atomic-slot-migration"),
+            "module" => self.take_module(value),
+            "maxclients" => self.capacity.clients_max = number(value),
             "rdb_changes_since_last_save" => self.unsaved_changes = value.parse().ok(),
             "rdb_last_load_keys_loaded" => self.keys_loaded = value.parse().ok(),
             "rdb_last_load_keys_expired" => self.keys_expired = number(value),
@@ -158,10 +160,25 @@ impl RawInfoFields {
             "maxmemory" => self.memory.limit = number(value),
             "total_system_memory" => self.memory.installed = number(value),
             "mem_not_counted_for_evict" => self.memory.uncounted = number(value),
-            "maxmemory_policy" => self.memory.evicts = value != "noeviction",
+            "maxmemory_policy" => {
+                self.memory.evicts = value != "noeviction";
+                self.capacity.evicts_only_volatile = value.starts_with("volatile");
+            }
             "sync_full" => self.replication.full_syncs = number(value),
             "errorstat_READONLY" => self.replication.read_only_errors = error_count(value),
             _ => self.take_numbered(key, value),
+        }
+    }
+
+    fn take_module(&mut self, value: &str) {
+        const BUILT_IN: [&str; 2] = ["vectorset", "lua"];
+        const MODULES_MAX: usize = 64;
+        self.has_module_against_atomic |= !value.contains("handle-atomic-slot-migration");
+        if let Some(name) = value.split(',').find_map(|part| part.strip_prefix("name="))
+            && !BUILT_IN.contains(&name)
+            && self.capacity.modules.len() < MODULES_MAX
+        {
+            self.capacity.modules.push(name.to_owned());
         }
     }
 
@@ -174,6 +191,7 @@ impl RawInfoFields {
                     .find_map(|part| part.strip_prefix(name))
                     .map_or(0, number)
             };
+            self.capacity.last_database = self.capacity.last_database.max(number(&key["db".len()..]));
             self.keys = self.keys.saturating_add(count("keys="));
             self.volatile_keys = self.volatile_keys.saturating_add(count("expires="));
         } else if is_numbered(key, "slave")
@@ -278,6 +296,7 @@ impl RawInfoFields {
             named_replicas: self.named_replicas,
             unresponsive_replicas: self.silent_replicas,
             replication: self.replication,
+            capacity: self.capacity,
         })
     }
 }

@@ -100,23 +100,4 @@ impl AccessChecks {
         let check = self.refused.get(&group).and_then(|members| members.get(&address));
         check.is_some_and(|(_, refused)| RequiredCommand::FOR_MINIMUM.iter().any(|one| refused.contains(one)))
     }
-
-    /// Returns, for each member that may be promoted, the primary's ACL users that the member lacks.
-    pub(super) fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
-        let members = self.setups.get(&group.id);
-        let Some((members, primary)) = members.and_then(|members| Some((members, members.get(&group.primary)?))) else {
-            return BTreeMap::new();
-        };
-        let may_serve = |address: &Address| {
-            let member = group.members.get(address);
-            member.is_none_or(|member| member.joining || member.priority != Some(0))
-        };
-        let others = members.iter();
-        let others = others.filter(|(address, setup)| !Arc::ptr_eq(setup, primary) && may_serve(address));
-        let lacking = others.filter_map(|(address, setup)| {
-            let users: BTreeSet<&str> = setup.users.as_ref()?.missing_from(primary.users.as_ref()?).collect();
-            Some((*address, users.into_iter().map(str::to_owned).collect::<Vec<_>>()))
-        });
-        lacking.filter(|(_, users)| !users.is_empty()).collect()
-    }
 }

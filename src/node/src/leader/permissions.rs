@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cfgserver_failover::successors;
 use cfgserver_model::replies::{ConnectionRefusal, LinkError, OrderError};
 use cfgserver_model::{
-    Address, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, SetupFault, Sightings as _,
+    Address, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceKey, Instant, RequiredCommand,
+    SetupFault, Sightings as _,
 };
 use cfgserver_state::State;
 use futures_util::future::BoxFuture;
@@ -36,9 +38,6 @@ const CONCURRENT_CHECKS_MAX: usize = 8;
 const SCAN_EVERY_MS: DurationMs = 100;
 /// Maximum time that the check loop sleeps.
 const SLEEP_MS_MAX: DurationMs = 10_000;
-
-/// An instance of a group.
-type InstanceKey = (GroupId, Address);
 
 /// A finished access check: the instance, the credentials used, and the result.
 type AccessCheckOutcome = (
@@ -223,7 +222,8 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
         RETRY_MS
     } else if differs {
         interval_ms(rounds.differing.len(), RETRY_MS)
-    } else if is_denied {
+    } else if is_denied && RequiredCommand::switchover_blocker(group, &board.refused(group)).is_none() {
+        // A denial that blocks drains gets the usual interval, so that a grant is noticed soon.
         INTERVAL_MS_MAX
     } else {
         interval_ms(rounds.targets.len(), INTERVAL_MS_MIN)
@@ -231,14 +231,11 @@ fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, 
     rounds.reschedule(place, now.plus(pause_ms));
 }
 
-/// Whether a member ignores its password, could not log in to another, or lacks users or rights of the primary.
+/// Whether a member ignores its password, could not log in to another, or would fail clients as the primary.
 fn setups_differ(board: &Board, group: &Group) -> bool {
     let setups = board.setups(group);
     let cannot_log_in = |address: &Address| SetupFault::of_login(group, *address, &setups).is_some();
-    let lacks_rights = !SetupFault::of_rights(group, &board.of_members(group), &setups).is_empty();
     let ignores_password = setups.values().any(|setup| setup.ignored_password().is_some());
-    lacks_rights
-        || ignores_password
-        || group.members.keys().any(cannot_log_in)
-        || !board.lacking_logins(group).is_empty()
+    let differences = successors::compare(group, &board.of_members(group), &setups);
+    ignores_password || group.members.keys().any(cannot_log_in) || differences.iter().any(|one| one.harm.is_some())
 }

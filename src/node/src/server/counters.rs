@@ -134,6 +134,7 @@ pub(super) async fn sample(shared: Arc<ServerState>) {
             *known = NodeWarnings {
                 taken_http_port: known.taken_http_port,
                 started_alone: known.started_alone,
+                misses_instances: known.misses_instances,
                 ..complaints
             };
         }

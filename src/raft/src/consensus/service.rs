@@ -137,6 +137,7 @@ impl ConsensusCore {
             Call::Transfer => self.transferred(&body).await,
             Call::Write => self.forwarded(&body).await,
             Call::Votes => self.voted(caller.id, &body),
+            Call::Opinions => self.handle_opinions(&body),
             Call::Form => self.handle_form(&body).await,
             Call::Adopt => self.handle_adopt(&body).await,
             Call::Retire => {

@@ -26,6 +26,7 @@ use super::handle::PEER_DOWN_MS;
 use super::handover::Handovers;
 use super::identity::NodeIdentity;
 use super::leader_api::{LeaderApi, Leadership, NodeFailure};
+use super::opinions::OpinionSource;
 use super::recent_names::RecentGroupNames;
 use super::sequences::GroupNameLocks;
 use super::types::{Metrics, MetricsReceiver, RaftNode, SnapshotMeta};
@@ -54,6 +55,7 @@ pub(crate) struct ConsensusCore {
     pub(super) write_timeout: Duration,
     pub(super) identity: tokio::sync::Mutex<NodeIdentity>,
     pub(super) leader_api: OnceLock<Arc<dyn LeaderApi>>,
+    pub(super) opinion_source: OnceLock<OpinionSource>,
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) failure: watch::Sender<Option<NodeFailure>>,
     pub(super) contacts: Contacts,

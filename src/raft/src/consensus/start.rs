@@ -166,6 +166,7 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
         write_timeout: Duration::from_millis(options.tuning.write_ms),
         identity: tokio::sync::Mutex::new(identity),
         leader_api: OnceLock::new(),
+        opinion_source: OnceLock::new(),
         leadership: watch::Sender::new(Leadership::default()),
         failure: watch::Sender::new(None),
         contacts: Contacts::default(),

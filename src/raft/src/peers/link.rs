@@ -62,6 +62,8 @@ pub enum LinkPurpose {
     Admin,
     /// The probe's vote reports.
     Votes,
+    /// Opinions on instances, whose size must not delay votes.
+    Opinions,
     /// A one-off connection, for example to a node that is not in the cluster yet.
     OneOff,
 }
@@ -71,7 +73,7 @@ impl LinkPurpose {
     /// closed.
     fn stall_ms(self) -> u64 {
         match self {
-            Self::Append | Self::Heartbeat | Self::Election | Self::Votes => 1_000,
+            Self::Append | Self::Heartbeat | Self::Election | Self::Votes | Self::Opinions => 1_000,
             Self::OneOff | Self::Forward => 6_000,
             Self::Snapshot => 20_000,
             Self::Admin => 120_000,

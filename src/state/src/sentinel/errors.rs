@@ -333,7 +333,7 @@ pub fn no_such_host(host: &[u8]) -> Reply {
 pub const INVALID_INSTANCE: &str = "ERR Invalid instance: ip:port is needed";
 /// CFG CHANGES, CFG DRAIN: a remote client has not authenticated with a password.
 pub const PLANNED_WORK_NEEDS_USER: &str =
-    "NOAUTH Maintenance needs a user: connect from the node's own host, or authenticate with a password";
+    "NOAUTH Maintenance needs a user: run cfgserver as root on the node's own host, or authenticate with a password";
 /// CFG CHANGES CANCEL: the group's split is past its cutover, and cannot be cancelled.
 pub const SPLIT_PAST_CUTOVER: &str =
     "ERR The group has become two, and both take writes: that cannot be cancelled, and goes on by itself";
@@ -355,10 +355,10 @@ pub fn use_undrain(host: &[u8]) -> Reply {
 
 /// CFG BACKUP: a remote client has not authenticated with a password.
 pub const BACKUP_NEEDS_USER: &str =
-    "NOAUTH A backup contains passwords: connect from the node's own host, or authenticate with a password";
+    "NOAUTH A backup contains passwords: run cfgserver as root on the node's own host, or authenticate with a password";
 /// CFG LOST: a remote client has not authenticated with a password.
 pub const LOST_NEEDS_USER: &str =
-    "NOAUTH Lost writes contain data: connect from the node's own host, or authenticate with a password";
+    "NOAUTH Lost writes contain data: run cfgserver as root on the node's own host, or authenticate with a password";
 /// CFG BACKUP: the node does not belong to a cluster yet.
 pub const NO_CLUSTER: &str = "ERR This node does not belong to a cluster yet";
 /// CFG READS: the address is not a replica of the group.

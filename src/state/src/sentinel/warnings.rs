@@ -4,13 +4,22 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, Group, RequiredCommand, Sightings};
+use cfgserver_model::{Address, Group, InstanceSetup, RequiredCommand, Sightings};
 
 /// Maximum number of instances or users listed in a warning.
 const NAMED_MAX: usize = 3;
+/// How the warning about users that a replica lacks begins.
+pub const MISSING_USERS: &str = "clients could not log in after a failover";
 
 /// Returns the configuration warnings for a group. `electorate` is the number of voting nodes.
 pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<String> {
+    let mut warnings = warnings_without_users(group, electorate, seen);
+    warnings.extend(missing_users(group, seen));
+    warnings
+}
+
+/// Like [`warnings`], for callers that compare the successors with the primary themselves.
+pub fn warnings_without_users(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<String> {
     let mut warnings = Vec::new();
     let quorum = group.config.quorum;
     // A restored state has no nodes until its first leader has recorded them.
@@ -37,7 +46,6 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
         format!("refused by {}: {}", first(&addresses), commands.join(", "))
     });
     warnings.extend(each);
-    warnings.extend(missing_users(group, seen));
     if group.manages_minimum() {
         warnings.extend(about_confirmed_writes(group, seen));
     } else if let Some(record) = &group.durability {
@@ -58,14 +66,14 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
 }
 
 /// Returns the warnings about replicas that lack users of the primary.
-pub fn missing_users(group: &Group, seen: &dyn Sightings) -> Vec<String> {
+fn missing_users(group: &Group, seen: &dyn Sightings) -> Vec<String> {
     let mut lacking: BTreeMap<Vec<String>, Vec<Address>> = BTreeMap::new();
-    for (address, users) in seen.lacking_logins(group) {
+    for (address, users) in InstanceSetup::locked_out_users(group, &seen.setups(group)) {
         lacking.entry(users).or_default().push(address);
     }
     let each = lacking.into_iter().map(|(users, addresses)| {
         let (users, addresses) = (first(&users), first(&addresses));
-        format!("clients could not log in after a failover to {addresses}: these users of the primary are missing there, or have other passwords: {users}")
+        format!("{MISSING_USERS} to {addresses}: these users of the primary are missing there, or have other passwords: {users}")
     });
     each.collect()
 }

@@ -2,8 +2,8 @@
 
 use cfgserver_model::replies::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver_model::{
-    AckingReplicas, Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes,
-    NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
+    AckingReplicas, Address, AofState, Capacity, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
+    MemorySizes, NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
 };
 
 /// Any text at all.
@@ -196,7 +196,33 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         named_replicas,
         unresponsive_replicas: silent_replicas,
         replication: replication(&lines),
+        capacity: capacity(&lines),
     })
+}
+
+fn capacity(lines: &Lines) -> Capacity {
+    let mut found = Capacity {
+        clients_max: lines.number("maxclients"),
+        evicts_only_volatile: lines
+            .last(&["maxmemory_policy"])
+            .is_some_and(|policy| policy.starts_with("volatile")),
+        ..Capacity::default()
+    };
+    for (key, value) in &lines.0 {
+        if let Some(digits) = key.strip_prefix("db")
+            && !digits.starts_with('+')
+        {
+            found.last_database = found.last_database.max(digits.parse().unwrap_or(0));
+        }
+        if key == "module"
+            && let Some(name) = value.split(',').find(|part| part.starts_with("name="))
+        {
+            found.modules.push(name["name=".len()..].to_owned());
+        }
+    }
+    found.modules.retain(|name| name != "lua" && name != "vectorset");
+    found.modules.truncate(64);
+    found
 }
 
 fn acking(lines: &Lines) -> AckingReplicas {

@@ -790,6 +790,7 @@ impl TranscriptNode {
             saving: None,
             acking_replicas: AckingReplicas::default(),
             module_blocks_atomic_migration: false,
+            capacity: cfgserver_model::Capacity::default(),
             failing_over: Some(false),
             replicas: Vec::new(),
             named_replicas: Vec::new(),

@@ -49,7 +49,7 @@ fn the_tables_are_as_in_the_golden_file() {
     let explained = ["state: no failure seen".to_owned()];
     add(
         "a group",
-        show_group(&fleet.group_status("sigma-server041"), &explained),
+        show_group(&fleet.group_status("sigma-server041"), &explained, PlanDetail::Full),
     );
     cfgserver_test_support::golden::file("status.txt", text.as_bytes());
 }
@@ -82,7 +82,7 @@ fn every_view_fits_a_terminal_of_80_columns_and_loses_no_word() {
     ] {
         check(&|| show(&status, &view, PlanDetail::Short));
     }
-    check(&|| show_group(&group, &[]));
+    check(&|| show_group(&group, &[], PlanDetail::Full));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn old_data_is_offered_only_to_a_group_without_a_primary() {
     let mut fleet = fleet();
     let explained = [format!("replica 10.2.0.1:6379: its data is old{OLD_DATA_HINT}")];
     let offers = |fleet: &ConstructedFleet| {
-        show_group(&fleet.group_status("orders-server001"), &explained).contains("--allow-old-data")
+        show_group(&fleet.group_status("orders-server001"), &explained, PlanDetail::Full).contains("--allow-old-data")
     };
     assert!(!offers(&fleet), "following the advice would replace a healthy primary");
 
@@ -255,7 +255,7 @@ fn a_primary_that_is_up_and_refuses_writes_is_a_problem_with_the_reason() {
         format!("refuses writes: {reason} (raise maxmemory, or delete data)")
     );
     assert_eq!(status.problems[0].names, ["orders-server001"]);
-    let shown = show_group(&fleet.group_status("orders-server001"), &[]);
+    let shown = show_group(&fleet.group_status("orders-server001"), &[], PlanDetail::Full);
     assert!(
         shown.starts_with(&format!("orders-server001 REFUSES WRITES: {reason}")),
         "{shown}"

@@ -1,10 +1,11 @@
 //! Detects writes that a restart has lost, by the offsets and key counts that this node sampled before it.
 
-use cfgserver_model::Switch;
+use cfgserver_model::{Group, InstanceInfo, Sighting, Switch};
+use cfgserver_state::{HistoryEvent, State};
 
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::{Link, MemberFacts, Process};
-use crate::planner::facts::missing_keys::has_writes_between;
+use crate::planner::facts::missing_keys::{PING_BYTES, has_writes_between};
 use crate::planner::state::watches::{InitialData, SuspectPrimary};
 
 /// Returns the switch that replaced a member, if the member has just restarted as a replica, and was seen past the fork before. Its new
@@ -24,6 +25,47 @@ pub(crate) fn switch_with_lost_writes<'a>(facts: &Facts<'a>, member: &MemberFact
     (is_its_process && has_writes_between(fork.offset, last.offset)).then_some(switch)
 }
 
+/// Whether a failover from a process that has ended is known to have left no write behind. A replica that was connected to the end can lack
+/// only what was still in the primary's buffers. Those were empty if the primary was idle, or has saved a snapshot right at the fork, as it
+/// does in an orderly stop.
+///
+/// `former` is the sighting at the old primary's address, and `restarted` the INFO of the new process there.
+pub fn is_proven_lossless(
+    state: &State,
+    group: &Group,
+    switch: &Switch,
+    former: &Sighting,
+    restarted: Option<&InstanceInfo>,
+) -> bool {
+    let (Some(fork), Some(record)) = (&switch.fork, state.history().get(switch.revision)) else {
+        return false;
+    };
+    let HistoryEvent::Switched(record) = &record.what else {
+        return false;
+    };
+    // A failover comes before down-after only if a replica was connected to the end.
+    let was_early = record
+        .outage_ms
+        .is_some_and(|ms| ms < group.config.effective_down_after_ms());
+    if !switch.automatic || !was_early || record.lost.is_some() {
+        return false;
+    }
+    let end = fork.position();
+    let sampled = former
+        .offset_history
+        .key_counts(&end.replid)
+        .last()
+        .map(|sample| sample.offset);
+    let saved = restarted
+        .and_then(InstanceInfo::fork_position)
+        .filter(|saved| saved.replid == end.replid)
+        .map(|saved| saved.offset);
+    // The later of the two must not be past the fork, nor before any write.
+    sampled
+        .max(saved)
+        .is_some_and(|known| known <= end.offset && end.offset - known <= PING_BYTES)
+}
+
 /// Whether the primary has started with less than it was last seen to have.
 pub(crate) fn started_with_less(facts: &Facts<'_>, suspect: &SuspectPrimary) -> bool {
     let Some(record) = facts.group.primary_member() else {
@@ -34,7 +76,8 @@ pub(crate) fn started_with_less(facts: &Facts<'_>, suspect: &SuspectPrimary) -> 
     match suspect.began_with {
         InitialData::AtMost(_) => record.non_empty,
         InitialData::LastingAtMost(loaded) => {
-            record.non_empty && last.is_some_and(|count| count.keys.saturating_sub(count.volatile_keys) > loaded)
+            // Keys with a TTL count too: nothing shows that they have expired, and the replicas are about to drop them.
+            record.non_empty && last.is_some_and(|count| count.keys > loaded)
         }
         InitialData::Until(saved @ 1..) if suspect.is_restarted => {
             last.is_some_and(|last| has_writes_between(saved, last.offset))

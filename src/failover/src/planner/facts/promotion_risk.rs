@@ -80,7 +80,7 @@ impl fmt::Display for TooLittleMemory {
     }
 }
 
-fn is_full(memory: MemorySizes) -> bool {
+pub(crate) fn is_full(memory: MemorySizes) -> bool {
     memory.limit > 0 && memory.used > memory.limit - memory.limit / HEADROOM_PART
 }
 

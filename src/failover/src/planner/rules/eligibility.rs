@@ -195,7 +195,7 @@ impl fmt::Display for Ineligible {
             Self::NeverInSync => "never in sync with the group",
             Self::NothingReceived => "has received nothing from its primary",
             Self::Empty => "empty while the group has keys",
-            Self::DisconnectedTooLong => accepted!("cut off from the primary for too long: its data is old"),
+            Self::DisconnectedTooLong => accepted!("out of sync with the primary for too long: its data is old"),
             Self::StaleAfterRestart => accepted!("restarted and not in sync since: its data may be old"),
             Self::Behind => accepted!("lacks the last writes of the primary"),
             Self::Unverified => accepted!("has copied a process of the primary that no node saw"),

@@ -397,6 +397,7 @@ impl Server {
                 anonymous: 0,
             },
             module_blocks_atomic_migration: false,
+            capacity: cfgserver_model::Capacity::default(),
             failing_over: (!self.version.starts_with('5')).then_some(self.failing_over.is_some()),
             replicas: lines()
                 .filter(|other| !other.announces)

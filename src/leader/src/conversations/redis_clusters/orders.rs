@@ -58,7 +58,9 @@ impl StepOrders<'_> {
             _ => None,
         })?;
         let settings = read_settings(self.context, vec![self.login(order.address), self.login(primary)]).await;
-        let why = settings.get(&order.address)?.lacks_users(settings.get(&primary)?)?;
+        let why = settings
+            .get(&order.address)?
+            .lacks_users(settings.get(&primary)?, &[])?;
         Some(format!("{} {why}", order.address))
     }
 

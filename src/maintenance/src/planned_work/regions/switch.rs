@@ -220,7 +220,7 @@ fn check_settings(
     }
     match settings
         .get(&group.primary)
-        .and_then(|primary| its.lacks_users(primary))
+        .and_then(|primary| its.lacks_users(primary, &InstanceSettings::of_other_successors(group, to, settings)))
     {
         Some(why) => Err(format!("{to} {why}")),
         None => Ok(to),

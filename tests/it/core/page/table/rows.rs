@@ -292,6 +292,36 @@ pub(super) const INCIDENTS: &[Incident] = &[
         remedy: |scene| set(scene.replica(), "requirepass", ""),
     },
     Incident {
+        name: "minimum that no failover leaves",
+        start: |lab| Some(Scene::start(lab, 1, &[])),
+        accident: |scene| set(scene.replica(), "min-replicas-to-write", "1"),
+        kind: "would-refuse-writes",
+        words: &["min-replicas-to-write 1", "NOREPLICAS"],
+        on_page: "NOREPLICAS",
+        remedy: |scene| set(scene.replica(), "min-replicas-to-write", "0"),
+    },
+    Incident {
+        name: "observed without a Sentinel",
+        start: |lab| Some(Scene::start(lab, 1, &[])),
+        accident: |scene| _ = scene.must(&["group", "set", GROUP, "mode=observe"]),
+        kind: "unmanaged",
+        words: &["no Sentinel monitors it", "mode=manage"],
+        on_page: "no Sentinel monitors it",
+        remedy: |scene| _ = scene.must(&["group", "pause", GROUP]),
+    },
+    Incident {
+        name: "replica whose offset stands still",
+        start: |lab| Some(Scene::start(lab, 1, &[])),
+        accident: |scene| {
+            assert!(scene.replica().call(&["CLIENT", "PAUSE", "600000", "WRITE"]).is_ok());
+            scene.start_writing(0, 1);
+        },
+        kind: "replica-stuck",
+        words: &["its offset has stood still"],
+        on_page: "its offset has stood still",
+        remedy: |scene| assert!(scene.replica().call(&["CLIENT", "UNPAUSE"]).is_ok()),
+    },
+    Incident {
         name: "replica with too little memory",
         start: |lab| Some(Scene::start(lab, 1, &[])),
         accident: |scene| set(scene.replica(), "maxmemory", "500kb"),

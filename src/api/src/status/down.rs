@@ -1,0 +1,130 @@
+//! What is known of an instance that counts as down, and what to do about it.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::text::{count_are, format_duration, shell};
+use cfgserver_model::{Address, DurationMs, Group, Sighting, Verdict};
+
+use super::findings::finding;
+use super::{Finding, StatusInput, down_since};
+
+/// A source that still has fresh acknowledgements this long after an instance's last reply has heard from it since.
+const STILL_LISTED_MS: DurationMs = 5_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DownCause {
+    /// The instance replies to `PING` with this error code.
+    Replies(String),
+    /// The instance replicates, so it runs.
+    ListedOnline,
+    NoSignOfLife,
+}
+
+impl DownCause {
+    pub(super) fn of(group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) -> Self {
+        let Some(sighting) = seen.get(&address) else {
+            return Self::NoSignOfLife;
+        };
+        let code = sighting.last_error().split(' ').next().unwrap_or_default();
+        if code.len() > 1 && code != "TLS" && code.bytes().all(|byte| byte.is_ascii_uppercase()) {
+            return Self::Replies(code.to_owned());
+        }
+        let lists_it = |source: &Sighting| {
+            let is_fresh = source.verdict == Verdict::Up
+                && source.last_info_at >= Some(sighting.ok_reply_at.plus(STILL_LISTED_MS));
+            is_fresh
+                && source.last_info.as_ref().is_some_and(|info| {
+                    group.acknowledged_offset(info, address).is_some()
+                        && info.acking_replicas.all > 0
+                        && !info.unresponsive_replicas.contains(&address)
+                })
+        };
+        if seen.values().any(lists_it) {
+            Self::ListedOnline
+        } else {
+            Self::NoSignOfLife
+        }
+    }
+}
+
+pub(super) struct DownInstance<'a> {
+    pub(super) address: Address,
+    group: &'a Group,
+    down_ms: DurationMs,
+    cause: DownCause,
+}
+
+impl<'a> DownInstance<'a> {
+    pub(super) fn of(
+        sources: &StatusInput<'_>,
+        group: &'a Group,
+        address: Address,
+        seen: &BTreeMap<Address, Sighting>,
+    ) -> Option<Self> {
+        let sighting = seen.get(&address)?;
+        let down_ms = sources.now.since(down_since(sighting)?);
+        // An instance in protected mode counts as down, and is reported for that cause.
+        if sighting.refusal().is_some() {
+            return None;
+        }
+        Some(Self {
+            address,
+            group,
+            down_ms,
+            cause: DownCause::of(group, address, seen),
+        })
+    }
+
+    fn describe(&self) -> String {
+        let Self { address, group, .. } = self;
+        let is_primary = *address == group.primary;
+        let role = if is_primary { "primary" } else { "replica" };
+        let remove = format!(
+            "cfgserver replica remove {} {}",
+            shell::operand(&group.name),
+            shell::word(address)
+        );
+        let rest = match &self.cause {
+            DownCause::Replies(code) if code == "MISCONF" => {
+                ", replies MISCONF because it cannot save. Free disk space, or make its dir writable".to_owned()
+            }
+            DownCause::Replies(code) => format!(", replies {code}. See its log"),
+            DownCause::ListedOnline => format!(
+                ", but its primary lists it as online. Check its bind, the firewall, and replica-announce-ip and -port. If it is a sync tool, \
+                 or is not meant to be reached: {remove}"
+            ),
+            DownCause::NoSignOfLife if is_primary => ". Start it".to_owned(),
+            DownCause::NoSignOfLife => format!(". Start it, or if it is gone for good: {remove}"),
+        };
+        format!(
+            "down for {}: {role} of {}{rest}",
+            format_duration(self.down_ms),
+            group.name
+        )
+    }
+}
+
+/// Builds one finding for these instances, with an example of each cause.
+pub(super) fn summarize(down: &[&DownInstance<'_>]) -> Option<Finding> {
+    let mut examples = BTreeMap::new();
+    for one in down {
+        examples.entry(&one.cause).or_insert(one);
+    }
+    let text = if let [one] = down {
+        one.describe()
+    } else {
+        let each: Vec<String> = examples
+            .values()
+            .map(|one| format!("{} is {}", one.address, one.describe()))
+            .collect();
+        format!("are down. For example, {}", each.join(". And "))
+    };
+    let brief = |number| format!("{} down", count_are(number, "instance"));
+    finding(
+        "instance-down",
+        "instance",
+        down.iter().map(|one| one.address),
+        text,
+        brief,
+    )
+}

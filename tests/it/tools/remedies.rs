@@ -1,0 +1,161 @@
+//! What `status`, dry runs and `lost` say of instances that run but cannot be used, and that their remedies work.
+
+use std::fs;
+
+use cfgserver_test_support::{Cluster, Group, Lab, Node, Redis, SOON, release, wait_until};
+
+use super::status::{EAST, WEST, pair};
+
+#[track_caller]
+fn wait_for(node: &Node, arguments: &[&str], code: i32, words: &str) -> String {
+    let mut last = String::new();
+    wait_until(&format!("{arguments:?} says {words:?}"), 2 * SOON, || {
+        let (ended, text) = node.run(arguments);
+        last = text;
+        let holds = ended == code && last.contains(words);
+        if !holds {
+            eprintln!("{last}");
+            std::thread::sleep(std::time::Duration::from_millis(500));
+        }
+        holds
+    });
+    last
+}
+
+#[track_caller]
+fn must(node: &Node, arguments: &[&str]) -> String {
+    let (code, text) = node.run(arguments);
+    assert_eq!(code, 0, "{text}");
+    text
+}
+
+fn add(node: &Node, primary: &Redis) -> String {
+    must(
+        node,
+        &[
+            "group",
+            "add",
+            "orders",
+            &primary.address().to_string(),
+            "--set",
+            "down-after-milliseconds=2000",
+        ],
+    )
+}
+
+fn replica_of(lab: &Lab, primary: &Redis, line: &str) -> Redis {
+    let replica = Redis::start(lab, &[&format!("replicaof 127.0.0.1 {}", primary.port), line]);
+    wait_until("the replica is in sync", SOON, || replica.follows(primary.port));
+    replica
+}
+
+#[test]
+fn a_sync_tool_is_said_to_be_online_on_one_screen_and_can_be_declared_intended() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let group = Group::start(&lab, "orders", 1);
+    let closed = lab.port();
+    let _tool = replica_of(&lab, &group.members[0], &format!("replica-announce-port {closed}"));
+    must(&node, &["maintenance", "resume"]);
+    add(&node, &group.members[0]);
+    let text = wait_for(&node, &["status", "orders"], 2, "its primary lists it as online");
+    let rows: usize = text.lines().map(|line| line.len().div_ceil(80).max(1)).sum();
+    assert!(
+        rows <= 24 && text.contains("cfgserver replica remove") && !text.contains("votes:"),
+        "{text}"
+    );
+    wait_for(&node, &["status", "orders", "--full"], 2, "votes:");
+    must(&node, &["replica", "remove", "orders", &format!("127.0.0.1:{closed}")]);
+    wait_for(&node, &["status"], 0, "OK");
+}
+
+#[test]
+fn a_lone_instance_can_be_declared_intended() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let redis = Redis::start(&lab, &[]);
+    add(&node, &redis);
+    wait_for(&node, &["status"], 2, "--format toml > fleet.toml");
+    let file = lab.folder().join("fleet.toml");
+    fs::write(&file, must(&node, &["export", "--format", "toml"])).unwrap();
+    must(&node, &["apply", file.to_str().unwrap(), "--yes"]);
+    wait_for(&node, &["status"], 0, "OK");
+}
+
+#[test]
+fn a_replica_that_announces_a_host_name_and_a_primary_that_cannot_save_are_explained() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let primary = Redis::start(&lab, &["save 3600 1", "dbfilename blocked", "repl-diskless-sync yes"]);
+    let _replica = replica_of(&lab, &primary, "replica-announce-ip localhost");
+    add(&node, &primary);
+    wait_for(&node, &["status"], 2, "resolve-hostnames yes");
+    fs::create_dir(primary.folder().join("blocked")).unwrap();
+    assert!(!primary.call(&["BGSAVE"]).is_error());
+    wait_for(&node, &["status"], 2, "replies MISCONF because it cannot save");
+}
+
+#[test]
+fn group_add_names_a_missing_user_from_what_it_has_just_read() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let group = Group::start(&lab, "orders", 1);
+    add(&node, &group.members[0]);
+    wait_for(&node, &["status"], 0, "OK");
+    assert!(
+        group.members[0]
+            .call(&["ACL", "SETUSER", "shop", "on", ">secret", "~*", "+@all"])
+            .is_ok()
+    );
+    assert!(add(&node, &group.members[0]).contains("after a failover: shop"));
+}
+
+#[test]
+fn dry_runs_know_that_the_primary_may_not_hand_over() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let [primary, _replica] = pair(&lab, EAST, WEST);
+    assert!(
+        primary
+            .call(&["ACL", "SETUSER", "default", "-failover", "-client|pause"])
+            .is_ok()
+    );
+    add(&node, &primary);
+    wait_for(&node, &["switchover", "orders", "--dry-run"], 1, "+client|pause");
+    wait_for(&node, &["drain", EAST, "--dry-run"], 1, "+client|pause");
+}
+
+#[test]
+fn an_orderly_reboot_of_the_primary_leaves_no_report() {
+    let Some(lab) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&lab, 1);
+    let mut group = Group::start_with(&lab, "orders", 1, &["save 3600 1"]);
+    cluster.monitor(&group, 30_000);
+    must(
+        &cluster.nodes[0],
+        &["group", "set", "orders", "refused-after-milliseconds=1000"],
+    );
+    assert!(group.members[0].call(&["SET", "key", "value"]).is_ok());
+    _ = group.members[0].try_call(&["SHUTDOWN"]);
+    let next = group.members[1].port;
+    cluster.wait_primary("orders", next);
+    group.members[0].restart();
+    group.wait_all_follow(next);
+    let text = must(&cluster.nodes[0], &["lost"]);
+    assert!(!text.contains("unknown"), "{text}");
+}
+
+#[test]
+fn an_emptied_redis_6_whose_keys_had_ttls_is_reported() {
+    let Some((lab, program)) = Lab::open().zip(release("6.2")) else {
+        return;
+    };
+    let node = Node::alone(&lab);
+    let mut primary = Redis::start_program(&lab, &program, &["save 3600 1"]);
+    let _replica = replica_of(&lab, &primary, "");
+    assert!(primary.call(&["SET", "cart", "1", "EX", "86400"]).is_ok());
+    must(&node, &["group", "add", "orders", &primary.address().to_string()]);
+    wait_for(&node, &["status"], 0, "OK");
+    primary.restart_empty();
+    wait_for(&node, &["lost"], 0, "restarted without its keys");
+}
