@@ -117,9 +117,14 @@ impl Pair<'_> {
     }
 }
 
+fn can_evict(info: &InstanceInfo) -> bool {
+    let has_lasting_keys = info.volatile_keys < info.keys / 2;
+    info.memory.evicts && !(info.capacity.evicts_only_volatile && has_lasting_keys)
+}
+
 fn memory_and_disk(pair: &Pair<'_>) -> Option<Difference> {
     let refusal = |replica: &InstanceInfo| match promotion_risk(replica, Some(pair.primary.info)) {
-        Some(PromotionRisk::Memory { .. }) if replica.memory.evicts => None,
+        Some(PromotionRisk::Memory { .. }) if can_evict(replica) => None,
         risk => risk.filter(|risk| risk.is_certain() && replica.is_streaming()),
     };
     let Some(risk) = refusal(pair.next.info) else {
@@ -167,9 +172,7 @@ fn eviction_policy(pair: &Pair<'_>) -> Option<Difference> {
         evicted(primary)
     );
     let needs_eviction = primary.memory.evicts && (is_full(primary.memory) || primary.evicted_keys > 0);
-    let has_lasting_keys = next.volatile_keys < next.keys / 2;
-    let cannot_evict = !next.memory.evicts || (next.capacity.evicts_only_volatile && has_lasting_keys);
-    if needs_eviction && cannot_evict {
+    if needs_eviction && !can_evict(next) {
         let text =
             format!("{text}, so it would refuse writes (OOM) after a failover. Give it the primary's maxmemory-policy");
         return Some(pair.problem(Harm::RefusesWrites, text));

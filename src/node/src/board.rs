@@ -323,8 +323,21 @@ impl Board {
     }
 
     pub(crate) fn set_disputes(&self, disputes: Disputes) {
-        if !disputes.is_empty() || !self.disputes.load().is_empty() {
-            self.disputes.store(Arc::new(disputes));
+        let outcomes = |disputes: &Disputes| -> Vec<_> {
+            disputes
+                .iter()
+                .map(|(key, dispute)| {
+                    (
+                        *key,
+                        dispute.dissenters.clone(),
+                        dispute.sighting.as_ref().map(judgement),
+                    )
+                })
+                .collect()
+        };
+        let has_changed = outcomes(&disputes) != outcomes(&self.disputes.load());
+        self.disputes.store(Arc::new(disputes));
+        if has_changed {
             self.lists.invalidate();
         }
     }

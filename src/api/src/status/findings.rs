@@ -27,7 +27,7 @@ const NAMES_MAX: usize = 1_000;
 /// Maximum number of groups whose authors are compared, since each needs a history search.
 const AUTHORS_COMPARED: usize = 20;
 const SEE_PROMOTED: &str = "see 'A second primary' in docs/multi-region/active-passive.md";
-const DECLARE_ALONE: &str = "cfgserver export --format toml > fleet.toml, then cfgserver apply fleet.toml";
+const DECLARE_ALONE: &str = "cfgserver export --format toml > exported.toml, then cfgserver apply exported.toml";
 const SEE_GROUPS: &str = "cfgserver status one-copy";
 
 /// Issues collected from the groups, other than their health.

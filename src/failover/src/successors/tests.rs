@@ -11,7 +11,9 @@ use super::*;
 fn differences(primary: &str, replica: &str, priority: u32) -> Vec<Difference> {
     let mut group = group();
     group.members.retain(|address, _| *address == ADDRESSES[0]);
-    group.members.entry(ADDRESSES[1]).or_insert(member("b")).priority = Some(priority);
+    let mut replica = member("b");
+    replica.priority = Some(priority);
+    group.members.insert(ADDRESSES[1], replica);
     let mut seen = BTreeMap::new();
     let mut setups = InstanceSetups::new();
     for (address, role, words) in [(ADDRESSES[0], "master", primary), (ADDRESSES[1], "slave", replica)] {

@@ -188,7 +188,12 @@ impl PendingResync<'_> {
         };
         let is_kept = effective_fork(self.group, fork, primary).as_ref() == Some(fork);
         let restarted = (switch.from == self.address).then_some(info);
-        is_kept && is_proven_lossless(&context.state(), self.group, switch, &former, restarted)
+        // Once it has replicated from the new primary, its files are no longer those of that failover.
+        let has_rejoined = restarted.is_some()
+            && primary
+                .and_then(|primary| primary.lineage.as_ref())
+                .is_some_and(|ids| former.offset_history.key_counts(&ids.replid).next().is_some());
+        is_kept && !has_rejoined && is_proven_lossless(&context.state(), self.group, switch, &former, restarted)
     }
 
     /// Reports the writes accepted since startup by a process that replaced the one the group knew,

@@ -32,11 +32,9 @@ impl User {
             .any(|rule| rule.starts_with(['~', '%']) || is_pubsub(rule))
     }
 
-    fn looks_like_a_writer(&self) -> bool {
-        self.reaches_data()
-            && ["+@all", "+@write", "+set"]
-                .iter()
-                .any(|rule| self.rights.contains(*rule))
+    fn looks_like_an_exporter(&self) -> bool {
+        let is_for_applications = |rule: &String| rule == "+set" || (rule.starts_with("+@") && rule != "+@connection");
+        self.rights.contains("+info") && !self.rights.iter().any(is_for_applications)
     }
 
     /// Whether the rules of `other` permit something that these may deny. Only the text is compared, so two
@@ -139,7 +137,7 @@ impl InstanceUsers {
             .flat_map(|user| &user.passwords)
             .all(|password| passwords.insert(password));
         // Two instances differ after a forgotten change too.
-        all_differ && (users.len() > 2 || !users.iter().any(|user| user.looks_like_a_writer()))
+        all_differ && (users.len() > 2 || users.iter().all(|user| user.looks_like_an_exporter()))
     }
 
     /// Returns the users of `primary` whose clients could not log in here after a switch. `group` has all instances, these two included.
@@ -221,6 +219,8 @@ mod tests {
             ("exporter", "~* +info +get", &["a", "b"], true),
             ("admin", "~* +@all", &["a", "b", "c"], true),
             ("shop", "~* +@all", &["a", "b"], false),
+            ("shop", "~* +@read +info", &["a", "b"], false),
+            ("queue", "~* +lpush", &["a", "b"], false),
             ("shop", "~* +@read", &["a", "b", "b"], false),
             ("default", "~* +@all", &["a", "b", "c"], false),
         ] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cfgserver_failover::detection::{OpinionPoll, opinion_of};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
-use cfgserver_model::{InstanceKey, InstanceSetup, Instant, Sighting, Sightings};
+use cfgserver_model::{InstanceKey, InstanceSetup, Instant, NodeId, Sighting, Sightings};
 use cfgserver_protocol::{InstanceDetails, Opinion, OpinionRequest, Opinions};
 use cfgserver_raft::consensus::RaftHandle;
 use futures_util::future::join_all;
@@ -15,12 +15,15 @@ use futures_util::future::join_all;
 use crate::board::Board;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// For this many rounds, a missing reply leaves the last result in force.
+const INCOMPLETE_ROUNDS_MAX: u64 = 2;
 
 /// Keeps the board's disputes up to date, and answers the other nodes.
 pub(crate) async fn exchange(board: Arc<Board>, handle: RaftHandle, clock: Clock) {
     let asked = board.clone();
     handle.set_opinion_source(Box::new(move |request| answer(&asked, request, clock.now())));
     let mut poll = OpinionPoll::default();
+    let mut incomplete_rounds = 0;
     loop {
         clock.sleep_until_tick(ROUND_INTERVAL).await;
         let status = board.status();
@@ -30,7 +33,12 @@ pub(crate) async fn exchange(board: Arc<Board>, handle: RaftHandle, clock: Clock
             .iter()
             .any(|(_, opinion)| !matches!(opinion, Opinion::Reached { .. }));
         lock(&board.complaints).misses_instances = misses_some;
-        let peers: Vec<_> = status.peers.iter().filter(|peer| !peer.down).collect();
+        let electorate: BTreeSet<NodeId> = board.state().electorate().collect();
+        let peers: Vec<_> = status
+            .peers
+            .iter()
+            .filter(|peer| !peer.down && electorate.contains(&peer.id))
+            .collect();
         let mut replies = BTreeMap::new();
         if misses_some || peers.iter().any(|peer| peer.complaints.misses_instances) {
             let asking: Vec<_> = peers
@@ -38,8 +46,14 @@ pub(crate) async fn exchange(board: Arc<Board>, handle: RaftHandle, clock: Clock
                 .map(|peer| handle.ask_opinions(peer.id, &request))
                 .collect();
             let answers = join_all(asking).await;
+            let mut is_complete = true;
             for (peer, opinions) in peers.iter().zip(answers) {
+                is_complete &= opinions.is_some();
                 replies.insert(peer.id, opinions.unwrap_or_default());
+            }
+            incomplete_rounds = if is_complete { 0 } else { incomplete_rounds + 1 };
+            if (1..=INCOMPLETE_ROUNDS_MAX).contains(&incomplete_rounds) {
+                continue;
             }
             replies.insert(status.id, own);
         }
