@@ -7,6 +7,7 @@ pub(crate) fn tested_examples(page: &str) -> Vec<(&str, &str)> {
         let (title, text) = section.split_once('\n').unwrap();
         if let Some(block) = text.split("```").nth(1)
             && !text.contains("**Not tested.**")
+            && !text.contains("**Tried once")
         {
             let (_language, code) = block.split_once('\n').unwrap();
             examples.push((title, code));

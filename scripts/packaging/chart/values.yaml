@@ -10,7 +10,8 @@ commonAnnotations: {}
 # The cfgserver image. Build it from scripts/packaging/Containerfile and push it to your registry.
 image:
   repository: cfgserver
-  tag: "" # default: the chart's appVersion. An older program needs its version as the tag.
+  tag: "" # default: the chart's appVersion
+  version: "" # the program's release, such as 0.8.0, if the tag does not begin with it. Otherwise it gets only the options of 0.6.0.
   digest: "" # sha256:..., replaces the tag
   pullPolicy: IfNotPresent
 imagePullSecrets: [] # [{name: registry}]

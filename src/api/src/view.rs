@@ -58,12 +58,20 @@ impl View<'_> {
         }
     }
 
-    /// Returns a group as clients are told of it. A primary that was replaced without this node is withheld like an unproven one.
+    /// Returns a group as clients are told of it. After a switch that this node has missed, it has the new primary, or none.
     pub fn as_announced(&self, group: &Arc<Group>) -> Arc<Group> {
-        if self.node.missed_switch(group).is_some() {
-            return without_address(group);
+        let Some(missed) = self.node.missed_switch(group) else {
+            return group.clone();
+        };
+        match missed.to {
+            Some(primary) => Arc::new(Group {
+                primary,
+                outage: None,
+                failover: None,
+                ..Group::clone(group)
+            }),
+            None => without_address(group),
         }
-        group.clone()
     }
 
     pub fn peer(&self, id: NodeId) -> Option<&PeerStatus> {

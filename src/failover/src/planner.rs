@@ -52,7 +52,7 @@ pub(crate) use facts::promotion_risk::is_full;
 pub use facts::promotion_risk::{PromotionRisk, ends_protection, promotion_risk};
 pub use facts::release::{needs_upgrade, rdb_incompatibility, stranded_replica};
 pub use facts::remote_promotion::is_promoted_in_remote_region;
-pub use facts::succession::shows_replaced_primary;
+pub use facts::succession::{proven_primary, shows_replaced_primary};
 pub use facts::sync_source::has_the_only_keys;
 pub use fleet_lookup::{AddressHolder, FleetLookup};
 pub use input::PlannerInput;

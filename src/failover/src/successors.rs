@@ -124,7 +124,7 @@ fn can_evict(info: &InstanceInfo) -> bool {
 
 fn memory_and_disk(pair: &Pair<'_>) -> Option<Difference> {
     let refusal = |replica: &InstanceInfo| match promotion_risk(replica, Some(pair.primary.info)) {
-        Some(PromotionRisk::Memory { .. }) if can_evict(replica) => None,
+        Some(PromotionRisk::Memory { .. }) if can_evict(replica) && pair.primary.info.memory.evicts => None,
         risk => risk.filter(|risk| risk.is_certain() && replica.is_streaming()),
     };
     let Some(risk) = refusal(pair.next.info) else {
@@ -139,15 +139,20 @@ fn memory_and_disk(pair: &Pair<'_>) -> Option<Difference> {
         });
     };
     let text = match risk {
+        PromotionRisk::Memory { .. } if can_evict(pair.next.info) => {
+            format!("{risk}, so it would evict keys after a failover. Raise its maxmemory")
+        }
         PromotionRisk::Memory { .. } => {
             format!("{risk}, so it would refuse writes after a failover. Raise its maxmemory")
         }
         _ => risk.to_string(),
     };
-    // A failover prefers a replica without such a risk.
+    // Among replicas of one priority, a failover prefers one without such a risk.
+    let priority = |address: &Address| pair.group.members.get(address).and_then(|member| member.priority);
     let mut all = pair
         .group
         .successors()
+        .filter(|address| priority(address) <= priority(&pair.address))
         .filter_map(|address| pair.seen.get(&address)?.last_info.as_deref());
     if all.any(|other| other.is_streaming() && refusal(other).is_none()) {
         return Some(pair.note(text));

@@ -33,7 +33,9 @@ pub use selector::{AclRequest, CommandSpec, KeyAccess, KeyPattern, Patterns, Sel
 pub use user::{PayloadSanitization, User};
 pub use users::{SetUserError, Users};
 
-/// The rules of the role `run`: what `cfgserver run` sends to the nodes.
-pub const RUN_RULES: &str = "&+switch-master +ping +info +subscribe +sentinel|config +sentinel|failover +sentinel|master \
-                             +sentinel|replicas +sentinel|reset +sentinel|set +cfg|by +cfg|get +cfg|inherit +cfg|monitor \
-                             +cfg|start +cfg|status";
+/// The rules of the role `run`: what `cfgserver run` sends to the nodes, and the lookups for scripts beside it.
+pub const RUN_RULES: &str = "allchannels +ping +info +subscribe +sentinel|ckquorum +sentinel|config +sentinel|failover \
+    +sentinel|get-master-addr-by-name +sentinel|get-primary-addr-by-name +sentinel|info-cache \
+    +sentinel|master +sentinel|masters +sentinel|myid +sentinel|primaries +sentinel|primary \
+    +sentinel|replicas +sentinel|reset +sentinel|sentinels +sentinel|set +sentinel|slaves +cfg|by \
+    +cfg|get +cfg|inherit +cfg|monitor +cfg|start +cfg|status";

@@ -124,6 +124,7 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         volatile_keys: 0,
         loaded: LoadedKeys::Unknown,
         aof: AofState::Off,
+        aof_bytes: 0,
         evicted_keys: 0,
         clients: 1,
         uptime_s: 1,

@@ -65,6 +65,7 @@ pub(super) fn note_own_address(board: &Board, ip: IpAddr) {
 pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node: NodeId, clock: Clock) {
     let mut leadership = handle.leadership();
     let mut asked_at: Option<Instant> = None;
+    let mut is_first = true;
     loop {
         let present = *leadership.borrow_and_update();
         if let Some(leader) = present.leader {
@@ -73,10 +74,16 @@ pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node
         let news = lock(&board.known_proxies).take_unsent(clock.now());
         let mut knows_ours = present.leader.is_some();
         if let Some(proxies) = news {
-            let request = Box::new(ProxyRequest::Seen { node, proxies });
+            let request = Box::new(ProxyRequest::Seen {
+                node,
+                proxies,
+                is_first,
+            });
             if handle.write(Write::Proxies(request)).await.is_err() {
                 lock(&board.known_proxies).mark_unsent();
                 knows_ours = false;
+            } else {
+                is_first = false;
             }
         }
         let is_urgent = lock(&board.known_proxies).has_agents() || board.state().splits().next().is_some();

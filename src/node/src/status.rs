@@ -61,7 +61,7 @@ impl StatusUpdater {
             if cut_off {
                 missed.look(&self.board.state(), self.board.as_ref(), self.clock.now());
             } else {
-                missed.note_contact(self.clock.now());
+                missed.note_contact(&self.board.state(), self.board.as_ref(), self.clock.now());
             }
             let complaints = *lock(&self.board.complaints);
             self.handle.set_problems(complaints);

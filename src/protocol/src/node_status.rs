@@ -86,6 +86,9 @@ pub struct NodeStatus {
 pub struct MissedSwitch {
     /// The recorded primary, which has been replaced.
     pub from: Address,
+    /// The present primary, if the node has proof. It equals `from` if the switch was undone.
+    pub to: Option<Address>,
+    /// When `to` last changed.
     pub noticed_at: Instant,
 }
 

@@ -66,6 +66,7 @@ fn a_primary_that_loads_is_replaced_and_its_clients_are_sent_away() {
     assert!(group.members[1].call(&["SET", "key", "value"]).is_ok());
 }
 
+/// The client stays with the instance, as StackExchange.Redis does with every one that it knows.
 #[test]
 fn a_primary_that_was_replaced_while_it_loaded_acknowledges_no_write() {
     let Some(world) = Lab::open() else { return };

@@ -281,6 +281,36 @@ fn with_protect_local_only_an_account_that_can_read_the_data_directory_needs_no_
         }
         Err(error) => skip(&format!("cannot run the program as another user: {error}")),
     }
+    let password = lab.folder().join("run.password");
+    expect(
+        &node,
+        &[
+            "user",
+            "add",
+            "pod",
+            "--role",
+            "run",
+            "--password-file",
+            password.to_str().unwrap(),
+        ],
+        0,
+        &[],
+    );
+    let mut pod = node.client();
+    assert!(
+        pod.call(&["AUTH", "pod", std::fs::read_to_string(password).unwrap().trim()])
+            .is_ok()
+    );
+    assert_eq!(
+        pod.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "orders"])
+            .items()
+            .len(),
+        2
+    );
+    assert!(
+        pod.call(&["SENTINEL", "CONFIG", "SET", "protect-local", "no"])
+            .is_error()
+    );
     expect(&node, &["user", "protect-local", "--off"], 0, &["Turned off"]);
     assert!(changes(&node));
 }

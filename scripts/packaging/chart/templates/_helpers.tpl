@@ -138,14 +138,26 @@ imagePullPolicy: {{ . }}
 {{- if and .Values.auth.enabled (not .Values.nodes.existing) }}true{{ end }}
 {{- end }}
 
-{{/* Takes the root context. Empty if image.tag names a release before 0.7.0, whose nodes do not keep users in step with files. */}}
-{{- define "cfgserver.hasPasswordFiles" -}}
-{{- if not (regexMatch "^v?0\\.[0-6](\\.|$)" (toString .Values.image.tag)) }}true{{ end }}
+{{/* Takes the root context. The release of the image, such as 0.8; empty if neither image.version nor the tag names one. */}}
+{{- define "cfgserver.version" -}}
+{{- $image := .Values.image }}
+{{- $named := $image.version | default $image.tag | default (empty $image.digest | ternary .Chart.AppVersion "") }}
+{{- regexFind "^0\\.[0-9]+" (toString $named | trimPrefix "v") }}
 {{- end }}
 
-{{/* Takes the root context. Empty if image.tag names a release before 0.8.0, which lacks busy-down-after-milliseconds. */}}
-{{- define "cfgserver.hasBusyTime" -}}
-{{- if not (regexMatch "^v?0\\.[0-7](\\.|$)" (toString .Values.image.tag)) }}true{{ end }}
+{{/* Takes the root context and a release. Empty unless the image is known to have the options of that release. */}}
+{{- define "cfgserver.isAtLeast" -}}
+{{- if semverCompare (print ">=" (last .)) (include "cfgserver.version" (first .) | default "0.0") }}true{{ end }}
+{{- end }}
+
+{{/* Takes the root context. Empty unless the nodes keep users in step with files. An unknown image keeps that if it is in use, or asked for. */}}
+{{- define "cfgserver.hasPasswordFiles" -}}
+{{- if include "cfgserver.version" . }}
+  {{- include "cfgserver.isAtLeast" (list . "0.7") }}
+{{- else }}
+  {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "cfgserver.names" . | fromJson).nodes }}
+  {{- if or .Values.auth.runPassword (regexMatch "--(run|default)-password-file" (toJson $installed.spec)) }}true{{ end }}
+{{- end }}
 {{- end }}
 
 {{/*

@@ -36,7 +36,8 @@ pub(super) struct ServerGroups {
     pub(super) withdrawn: BTreeSet<usize>,
     /// Servers whose group and address come from a cluster pool, even before the group is looked up.
     pub(super) in_topology: BTreeSet<usize>,
-    /// The replicas that may serve each server's reads, where the cluster decides that.
+    /// The replicas that may serve each server's reads, where the cluster decides that. The list is empty for a server of BDRP
+    /// if neither its pool nor the template asks for reads from replicas.
     pub(super) readable: BTreeMap<usize, BTreeSet<Address>>,
     /// Servers of read pools, which get a replica instead of the primary, each with its fallback.
     pub(super) reads: BTreeMap<usize, ReadFallback>,

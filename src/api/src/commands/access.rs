@@ -149,6 +149,10 @@ impl Session {
         Ok(())
     }
 
+    pub(super) fn may_change_users(&mut self, view: &View<'_>) -> bool {
+        spec::by_full_name(b"acl|setuser").is_some_and(|spec| self.permit(view, spec, &[]).is_ok())
+    }
+
     /// Enforces protected mode: untrusted clients are read-only.
     fn permit_in_protected_mode(&self, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<(), Forbidden> {
         let changes = matches!((spec.changes)(args), ChangeScope::Node | ChangeScope::Cluster);

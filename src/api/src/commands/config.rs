@@ -53,10 +53,10 @@ impl Parameter {
     }
 }
 
-pub(super) fn config(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+pub(super) fn config(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
         (b"get", patterns) => Ok(Effect::Reply(get(view, patterns))),
-        (b"set", [_, _, ..]) => set(view, args),
+        (b"set", [_, _, ..]) => set(session, view, args),
         _ => Err(Reply::error(errors::CONFIG_USAGE)),
     }
 }
@@ -109,8 +109,12 @@ fn value(view: &View<'_>, parameter: Parameter) -> String {
 }
 
 /// Handles CONFIG SET. If any argument is invalid, nothing is applied.
-fn set(view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+fn set(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let (settings, log) = parse_set(view, args)?;
+    // That makes every local account an administrator.
+    if settings.contains(&SharedSetting::ProtectLocal(false)) && !session.may_change_users(view) {
+        return Err(Reply::error(errors::UNPROTECT_DENIED));
+    }
     let then = if settings.is_empty() {
         Effect::Reply(Reply::OK)
     } else {

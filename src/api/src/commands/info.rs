@@ -209,10 +209,11 @@ fn sentinel(text: &mut InfoText, session: &Session, view: &View<'_>) {
         // BDRP applies every address that it reads, even over a newer one from its agent, and keeps its own for an omitted group.
         let may_be_stale = view.node.cut_off && layout == InfoLayout::SentinelAwareProxies;
         let announced = |group: &Arc<Group>| {
-            if may_be_stale && seen(group).is_some_and(|primary| primary.verdict.is_down()) {
-                return without_address(group);
+            let group = view.as_announced(group);
+            if may_be_stale && seen(&group).is_some_and(|primary| primary.verdict.is_down()) {
+                return without_address(&group);
             }
-            view.as_announced(group)
+            group
         };
         let groups = Vec::from_iter(view.state.groups_by_name().map(announced));
         let groups = groups.iter().map(|group| (group.as_ref(), seen(group)));

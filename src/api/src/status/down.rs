@@ -84,9 +84,14 @@ impl<'a> DownInstance<'a> {
             shell::operand(&group.name),
             shell::word(address)
         );
+        let remove = if group.members.len() > 2 {
+            remove
+        } else {
+            format!("add another replica, then {remove}")
+        };
         let rest = match &self.cause {
             DownCause::Replies(code) if code == "MISCONF" => {
-                ", replies MISCONF because it cannot save. Free disk space, or make its dir writable".to_owned()
+                ", replies MISCONF because it cannot save. Free disk space, or make its dir writable, then send it BGSAVE".to_owned()
             }
             DownCause::Replies(code) => format!(", replies {code}. See its log"),
             DownCause::ListedOnline => format!(

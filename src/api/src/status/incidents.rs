@@ -310,10 +310,10 @@ fn unknown_replica(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Add
     let remedy = if sources.state.header().shared.resolve_hostnames {
         "Make that name resolve on the nodes' hosts"
     } else {
-        "Send the nodes SENTINEL CONFIG SET resolve-hostnames yes"
+        "As an admin user, send the nodes SENTINEL CONFIG SET resolve-hostnames yes"
     };
     Some(format!(
-        "has a replica that announces the host name {}, and so is not monitored. {remedy}, or put an address into its replica-announce-ip",
+        "has a replica that announces the host name {}, and so is not monitored. {remedy}, or put an address into its replica-announce-ip and restart it",
         replica.host
     ))
 }

@@ -22,10 +22,10 @@ pub struct ProxyRow {
     pub address: String,
     /// The proxy software.
     pub kind: String,
-    /// One of `connected` (has no agent), `runs`, `waits` (for its turn to restart), `hangs` (its
+    /// One of `connected` or `unsubscribed` (has no agent), `runs`, `waits` (for its turn to restart), `hangs` (its
     /// clients get no replies), `fails` or `refused` (its agent may not report).
     pub state: String,
-    /// Whether this is a running BDRP with an agent, and no node has a subscription from its host.
+    /// Whether this is a BDRP, and no node has a subscription from its host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unsubscribed: bool,
     /// The node that the proxy or its agent is connected to.
@@ -95,7 +95,12 @@ impl ProxyRow {
     /// Whether the agent has not reported for too long. The proxy's state is then unknown, and it
     /// picks up no switches.
     pub fn is_agent_unreachable(&self) -> bool {
-        self.state != "connected" && self.silent_ms >= AGENT_TIMEOUT_MS
+        self.state != "connected" && !self.is_deaf() && self.silent_ms >= AGENT_TIMEOUT_MS
+    }
+
+    /// Whether the proxy has neither an agent nor a subscription. Its address is then only a host.
+    fn is_deaf(&self) -> bool {
+        self.state == proxies::UNSUBSCRIBED_STATE
     }
 
     /// Whether the proxy is not serving clients.
@@ -110,6 +115,9 @@ impl ProxyRow {
 
     /// The host on which it listens.
     fn host(&self) -> &str {
+        if self.is_deaf() {
+            return &self.address;
+        }
         let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
         host.trim_matches(['[', ']'])
     }
@@ -200,7 +208,7 @@ impl FleetStatus {
         let refused = finding("proxy-refused", &refused, text.to_owned(), "not allowed to report");
         let away = away
             .iter()
-            .filter(|proxy| proxy.is_agent_unreachable() || proxy.fails())
+            .filter(|proxy| proxy.is_agent_unreachable() || proxy.fails() || proxy.is_deaf())
             .count() as u64;
         self.notes.extend((away > 0).then(|| {
             let text = match away {
@@ -211,12 +219,16 @@ impl FleetStatus {
         }));
         let unrouted = unrouted_finding(&known, "proxy-unrouted", |one| one.fails);
         let untracked = unrouted_finding(&known, "proxy-untracked", |one| !one.fails && !one.group.is_empty());
-        let deaf = Vec::from_iter(known.iter().copied().filter(|proxy| proxy.unsubscribed));
+        let (deaf, unsubscribed): (Vec<&ProxyRow>, Vec<&ProxyRow>) = known
+            .iter()
+            .filter(|proxy| proxy.unsubscribed)
+            .partition(|proxy| proxy.is_deaf());
+        let deaf = deaf_finding(&deaf);
         let text =
             "subscribed to no node, so each failover costs a restart. Check that BDRP's -A and -S name a running node";
-        let deaf = finding("proxy-unsubscribed", &deaf, text.to_owned(), "not subscribed");
+        let unsubscribed = finding("proxy-unsubscribed", &unsubscribed, text.to_owned(), "not subscribed");
         self.notes
-            .extend(untracked.into_iter().chain(deaf).map(|found| Finding {
+            .extend(untracked.into_iter().chain(unsubscribed).map(|found| Finding {
                 what: "note".to_owned(),
                 text: format!("{}: {}", found.what, found.text),
                 brief: String::new(),
@@ -229,6 +241,7 @@ impl FleetStatus {
                 .chain(later)
                 .chain(behind)
                 .chain(silent)
+                .chain(deaf)
                 .chain(refused)
                 .chain(busy),
         );
@@ -254,6 +267,17 @@ fn unrouted_finding(proxies: &[&ProxyRow], kind: &str, is_meant: fn(&&UnroutedRo
     };
     let text = format!("{what}{more}. On its host: cfgserver agent status");
     finding(kind, &proxies, text, "not routing all servers")
+}
+
+fn deaf_finding(proxies: &[&ProxyRow]) -> Option<Finding> {
+    let first = proxies.first()?;
+    let text = format!(
+        "BDRP has not subscribed again since it lost node {}, so failovers are not picked up: restart it with a running node or, \
+         if it is gone, run cfgserver forget-proxy {}",
+        first.node,
+        shell::operand(&first.address)
+    );
+    finding("proxy-deaf", proxies, text, "not subscribed")
 }
 
 /// Sums the known request rates; `None` if none is known.

@@ -175,6 +175,8 @@ impl Suspect {
 
 #[cfg(test)]
 mod tests {
+    use cfgserver_model::{LinkState, Verdict};
+
     use super::*;
 
     #[test]
@@ -203,7 +205,7 @@ mod tests {
                 ..Sighting::default()
             };
             change(&mut seen);
-            assert_eq!(silent_since(&seen, Instant(60_000)), since.map(Instant), "{name}");
+            assert_eq!(seen.silent_since(Instant(60_000)), since.map(Instant), "{name}");
         }
     }
 }

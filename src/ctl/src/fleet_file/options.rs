@@ -51,7 +51,7 @@ pub struct PlanOptions {
     /// When splitting a group, keep keys that belong to another server in both halves
     #[arg(long)]
     pub(super) keep_foreign_keys: bool,
-    /// Do not let a split wait for this stock twemproxy, because it is gone or does not use the pool; may be repeated
+    /// Do not let a split wait for this proxy, because it is gone or does not use the pool; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     pub(super) ignore_proxy: Vec<String>,
     /// When joining pools, replace this pool's keys in the initial sync; may be repeated

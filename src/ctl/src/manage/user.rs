@@ -38,9 +38,12 @@ Examples:
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
 const PROTECT_LOCAL: &str = "protect-local";
-/// The commands of the role `run` in 0.6.0, which its users keep.
-const WIDER_RUN_RULES: &str =
-    "+ping +info +subscribe +sentinel +cfg|by +cfg|get +cfg|inherit +cfg|monitor +cfg|start +cfg|status";
+/// The commands of the role `run` in 0.6.0 and 0.7.0, which their users keep.
+const FORMER_RUN_RULES: [&str; 2] = [
+    "+ping +info +subscribe +sentinel +cfg|by +cfg|get +cfg|inherit +cfg|monitor +cfg|start +cfg|status",
+    "+ping +info +subscribe +sentinel|config +sentinel|failover +sentinel|master +sentinel|replicas +sentinel|reset +sentinel|set \
+     +cfg|by +cfg|get +cfg|inherit +cfg|monitor +cfg|start +cfg|status",
+];
 const CLOSES_DEFAULT: &str = "Clients that do not log in will be refused, also on the nodes' own hosts. Continue?";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -55,6 +58,8 @@ enum Role {
     Run,
     /// Exporters, Prometheus and the web UI
     Monitoring,
+    /// Keepers, which receive the passwords of their groups
+    Keeper,
 }
 
 impl Role {
@@ -78,6 +83,7 @@ impl Role {
                  +cfg|proxy"
             }
             Self::Run => RUN_RULES,
+            Self::Keeper => "+cfg|keeper",
             Self::Monitoring => {
                 "+ping +info +role +client|setname +client|setinfo +sentinel|ckquorum +sentinel|master +sentinel|masters \
                  +sentinel|replicas +sentinel|sentinels +sentinel|slaves +cfg|explain +cfg|metrics +cfg|nodes \
@@ -96,7 +102,10 @@ impl Role {
                 .collect()
         }
         let own = for_commands(line.split(' ').skip(2));
-        if own == for_commands(WIDER_RUN_RULES.split(' ')) {
+        if FORMER_RUN_RULES
+            .iter()
+            .any(|rules| own == for_commands(rules.split(' ')))
+        {
             return Some(Self::Run);
         }
         Self::value_variants()

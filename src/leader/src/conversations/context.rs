@@ -13,13 +13,13 @@ use cfgserver_model::locks::Guard;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, ClockReading, DurationMs, Group, GroupId, HostName, InstanceSetups, Instant, NodeId, RedisClusterName,
+    Address, ClockReading, Group, GroupId, HostName, InstanceSetups, Instant, NodeId, RedisClusterName,
     RedisClusterSnapshot, RequestedBy, RequiredCommand, Revision, Sighting, Sightings, Term,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::keepers::KeeperRegistry;
-use cfgserver_state::proxies::{ProxyRegistry, Subscribers};
+use cfgserver_state::proxies::{ProxyRegistry, ProxySilence, Subscribers};
 use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
@@ -208,7 +208,7 @@ impl FleetObservations for LeaderObservations<'_> {
         self.registry(|registry| registry.restarting(&all, &other_ports))
     }
 
-    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, DurationMs> {
+    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, ProxySilence> {
         if groups.is_empty() {
             return BTreeMap::new();
         }

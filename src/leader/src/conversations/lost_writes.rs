@@ -192,7 +192,7 @@ impl PendingResync<'_> {
         let has_rejoined = restarted.is_some()
             && primary
                 .and_then(|primary| primary.lineage.as_ref())
-                .is_some_and(|ids| former.offset_history.key_counts(&ids.replid).next().is_some());
+                .is_some_and(|ids| !former.offset_history.key_counts(&ids.replid).is_empty());
         is_kept && !has_rejoined && is_proven_lossless(&context.state(), self.group, switch, &former, restarted)
     }
 

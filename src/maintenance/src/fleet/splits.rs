@@ -301,13 +301,6 @@ fn plan_group(
             bytes: data.bytes,
             keys: split.keys.to_string(),
         });
-        // A fork follows the cutover by itself, whichever ring it has.
-        let forks = (draft.input.forks)(&split.pool);
-        let ignored = draft
-            .request
-            .ignore_proxy
-            .iter()
-            .filter(|proxy| !forks.contains_key(*proxy));
         let new = Split {
             from: group.name.clone(),
             servers: split.servers.clone(),
@@ -318,7 +311,7 @@ fn plan_group(
             names: 0,
             since: draft.state.header().now,
             version: 0,
-            ignored_proxies: ignored.cloned().collect(),
+            ignored_proxies: draft.request.ignore_proxy.iter().cloned().collect(),
             stage: SplitStage::Copying,
             histories: BTreeMap::new(),
         };
@@ -327,13 +320,27 @@ fn plan_group(
     }
 }
 
-/// Warns of a third restart of BDRP, and if a new half is confined to one host, or takes settings from its source group that the file does not give it: later plans would
+/// Warns of a third restart of BDRP, of ignored forks, and if a new half is confined to one host, or takes settings from its source group that the file does not give it: later plans would
 /// report them as drift, and `--overwrite` would revert them. `after` is the state with the whole change applied.
 pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let has_bdrp = |pool: &PoolName| (draft.input.forks)(pool).values().any(|fork| *fork == Fork::Bdrp);
     if draft.change.splits.keys().any(has_bdrp) {
-        let warning = "BDRP restarts once more, a minute after the cutover, to read from the former primaries.";
+        let warning = "BDRP restarts once more, a minute after the cutover, if it reads from replicas.";
         draft.plan.mind.push(warning.to_owned());
+    }
+    for pool in draft.change.splits.keys() {
+        let mut forks = (draft.input.forks)(pool);
+        forks.extend((draft.input.agentless_proxies)(pool));
+        for proxy in draft
+            .request
+            .ignore_proxy
+            .iter()
+            .filter(|proxy| forks.contains_key(*proxy))
+        {
+            draft.plan.mind.push(format!(
+                "Keys are lost if proxy {proxy} does use pool {pool}: it would follow the cutover with its old ring."
+            ));
+        }
     }
     for (half, split) in draft.change.splits.values().flatten() {
         if let [first, others @ ..] = split.instances.as_slice()
@@ -445,7 +452,8 @@ fn against(
         };
         some.into_iter().next().map(|first| (first, more))
     };
-    let agentless = (draft.input.agentless_proxies)(&split.pool);
+    let mut agentless = (draft.input.agentless_proxies)(&split.pool);
+    agentless.retain(|proxy, _| !draft.request.ignore_proxy.contains(proxy));
     if let Some((proxy, _)) = agentless.iter().find(|(_, fork)| **fork == Fork::Netease) {
         faults.push(format!(
             "proxy {proxy} has no agent, and one would not help. {NETEASE_CANNOT_SPLIT}"
@@ -453,8 +461,8 @@ fn against(
     } else if let Some((first, more)) = first_of(agentless.into_keys().collect()) {
         faults.push(format!(
             "proxy {first}{more} has no agent that tracks its pools, and would follow the split with its old ring, which loses keys: \
-             install an agent that connects from the same address as the proxy, or stop the proxy. If it is still listed here 15 s \
-             later: cfgserver forget-proxy {}",
+             install an agent that connects from the same address as the proxy, or stop the proxy. If you are sure that it does not use \
+             this pool, add --ignore-proxy HOST. If it is gone for good: cfgserver forget-proxy {}",
             shell::operand(&first)
         ));
     }

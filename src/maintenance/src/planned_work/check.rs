@@ -14,7 +14,7 @@ use cfgserver_model::{
 };
 use cfgserver_protocol::DrainRequest;
 use cfgserver_redis_cluster::ClusterInput;
-use cfgserver_state::proxies::{AGENT_TIMEOUT_MS, NodeAbsence, Subscriber};
+use cfgserver_state::proxies::{NodeAbsence, Subscriber};
 use cfgserver_state::{NewDrain, State};
 
 use super::instances::GroupView;
@@ -79,14 +79,9 @@ pub fn check_drain(
         let group = state.group(*id);
         group.is_some_and(|group| request.hosts.contains(&group.primary.ip))
     };
-    for (proxy, silent_ms) in seen.silent_proxies(&groups.into_iter().filter(moving).collect()) {
+    for (proxy, silence) in seen.silent_proxies(&groups.into_iter().filter(moving).collect()) {
         if !request.ignored_proxies.contains(&proxy) {
-            let why = if silent_ms < AGENT_TIMEOUT_MS {
-                "the nodes refuse its agent's reports".to_owned()
-            } else {
-                format!("its agent has not reported for {}", format_duration(silent_ms))
-            };
-            check.note(DrainBlockerKind::SilentProxy, proxy, why);
+            check.note(DrainBlockerKind::SilentProxy, proxy, silence.to_string());
         }
     }
     let DrainCheck {

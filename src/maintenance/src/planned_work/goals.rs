@@ -8,7 +8,7 @@ use cfgserver_state::State;
 
 use super::instances::GroupView;
 use super::placement::PlacementGoal;
-use super::watch::SILENT;
+use super::watch::silence_text;
 use super::{FleetObservations, group_wait_reason};
 
 /// Lifetime of a placement goal. Primaries that have not moved by then stay.
@@ -40,8 +40,10 @@ pub(super) fn move_blockers(
         return MoveBlockers::default();
     }
     let mut on_hold = state.header().planned_work.blocker(wall).map(str::to_owned);
-    let silent = seen.silent_proxies(groups).into_keys();
-    let silent = silent.map(|proxy| format!("proxy {proxy}: {SILENT}"));
+    let silent = seen
+        .silent_proxies(groups)
+        .into_iter()
+        .map(|(proxy, silence)| format!("proxy {proxy}: {}", silence_text(silence)));
     let refused = on_hold.take_if(|_| !is_dry_run).into_iter().chain(silent).collect();
     MoveBlockers { refused, on_hold }
 }

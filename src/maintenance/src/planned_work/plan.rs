@@ -210,7 +210,8 @@ impl DrainPlan {
                 "Grant +config|get to cfgserver's user on these instances, or set min-replicas-to-write to 0 there."
             }
             DrainBlockerKind::SilentProxy => {
-                "Start its agent. If the proxy no longer exists: cfgserver forget-proxy ADDRESS. To drain anyway: --ignore-proxy ADDRESS"
+                "Start its agent, or restart a BDRP that has none. If the proxy no longer exists: cfgserver forget-proxy ADDRESS. \
+                 To drain anyway: --ignore-proxy ADDRESS"
             }
             DrainBlockerKind::UntrackedServer => {
                 "Add its group to [groups] in agent.toml. To drain anyway: --ignore-proxy ADDRESS"

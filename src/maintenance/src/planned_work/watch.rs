@@ -24,7 +24,7 @@ use cfgserver_model::{
     RedisClusterName, RedisClusterSnapshot, RequiredCommand, Revision, Sighting,
 };
 use cfgserver_redis_cluster::HostShards;
-use cfgserver_state::proxies::Subscribers;
+use cfgserver_state::proxies::{ProxySilence, Subscribers};
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use fleet::{GroupedReasons, ReconcilePass, begin_move};
 use given_up::AbortedMoves;
@@ -56,9 +56,18 @@ const REFRESH_EVERY_MS: DurationMs = 300;
 
 /// Wait reason for a proxy that has not switched to the current primary yet.
 const LAGS: &str = "still sends requests to an old primary";
-/// Wait reason for a proxy that would miss the next step, because its agent is unreachable.
-pub(super) const SILENT: &str =
-    "its agent is not reporting, or may not (if the proxy no longer exists: cfgserver forget-proxy ADDRESS)";
+
+/// Says why a planned move waits for a proxy.
+pub(super) fn silence_text(silence: ProxySilence) -> &'static str {
+    match silence {
+        ProxySilence::Refused | ProxySilence::Unreported(_) => {
+            "its agent is not reporting, or may not (if the proxy no longer exists: cfgserver forget-proxy ADDRESS)"
+        }
+        ProxySilence::Unsubscribed(_) => {
+            "BDRP is subscribed to no node: restart it (if it no longer exists: cfgserver forget-proxy ADDRESS)"
+        }
+    }
+}
 
 /// The leader's observations of instances and proxies, as planned work needs them.
 pub trait FleetObservations {
@@ -121,7 +130,7 @@ pub trait FleetObservations {
     }
     /// Returns these groups' proxies that would miss a switch because their agents are unreachable,
     /// and for how long they have been.
-    fn silent_proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, DurationMs> {
+    fn silent_proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, ProxySilence> {
         BTreeMap::new()
     }
 }

@@ -19,6 +19,8 @@ pub struct Continuity {
     pub ready_at: Instant,
     /// When the current process was seen to turn from a replica into a master.
     pub promoted_at: Option<Instant>,
+    /// The last known size of the previous process's append-only file, or 0.
+    pub former_aof_bytes: u64,
 }
 
 impl InstanceInfo {
@@ -52,6 +54,7 @@ impl Continuity {
             None => self.ready_at = now.minus(info.uptime_s.saturating_mul(1_000)),
             Some((before, _)) if before.run_id != info.run_id => {
                 (self.ready_at, self.promoted_at) = (now, None);
+                self.former_aof_bytes = before.aof_bytes;
                 self.streamed.take_if(|_| before.role == Role::Primary);
             }
             Some((before, read_at)) => self.on_same_process(before, read_at, info, now),

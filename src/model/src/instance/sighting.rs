@@ -127,6 +127,8 @@ pub struct InstanceInfo {
     pub unsaved_changes: u64,
     /// `aof_enabled` and `aof_base_size`.
     pub aof: AofState,
+    /// `aof_current_size`, or 0.
+    pub aof_bytes: u64,
     /// `evicted_keys`.
     pub evicted_keys: u64,
     /// `connected_clients`.

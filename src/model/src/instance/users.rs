@@ -43,7 +43,12 @@ impl User {
         let has = |rule: &str| self.rights.contains(rule);
         let has_all_commands = has("+@all") && !self.rights.iter().any(|rule| rule.starts_with('-'));
         let is_granted = |rule: &String| match rule.chars().next() {
-            Some('+') => has(rule) || has_all_commands,
+            // Which categories a command has is not known here. These two have nearly all that applications send.
+            Some('+') => {
+                has(rule)
+                    || has_all_commands
+                    || (has("+@read") && has("+@write") && !other.rights.contains("+@write") && !rule.starts_with("+@"))
+            }
             Some('~' | '%') => has(rule) || has("~*"),
             Some('&') => has(rule) || has("&*"),
             _ => true,

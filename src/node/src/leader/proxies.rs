@@ -17,7 +17,14 @@ pub(super) fn answer(shared: &LeaderState, request: ProxyRequest) -> Result<Writ
     let mut registry = lock(&shared.board.registry);
     let registry = registry.for_term(leading.term, now);
     Ok(match request {
-        ProxyRequest::Seen { node, proxies } => {
+        ProxyRequest::Seen {
+            node,
+            proxies,
+            is_first,
+        } => {
+            if is_first {
+                registry.note_restart(node, now);
+            }
             registry.merge(node, proxies, &state, now);
             WriteReply::Accepted
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_failover::planner::shows_replaced_primary;
-use cfgserver_model::{DurationMs, GroupId, Instant, Sightings};
+use cfgserver_failover::planner::{proven_primary, shows_replaced_primary};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, Instant, Sightings};
 use cfgserver_protocol::MissedSwitch;
 use cfgserver_state::State;
 use tracing::warn;
@@ -24,11 +24,35 @@ pub(super) struct MissedSwitches {
 }
 
 impl MissedSwitches {
-    pub(super) fn note_contact(&mut self, now: Instant) {
+    /// Returns to the record, now that the node has a leader.
+    pub(super) fn note_contact(&mut self, state: &State, sightings: &dyn Sightings, now: Instant) {
         self.cut_off_since = None;
-        if !self.found.is_empty() && now.since(self.looked_at) >= CATCH_UP_MS {
-            self.found = Arc::default();
+        if self.found.is_empty() || now.since(self.looked_at) < CATCH_UP_MS {
+            return;
         }
+        let remaining = |(id, known): (&GroupId, &MissedSwitch)| {
+            let group = state.group(*id).filter(|group| group.primary == known.from)?;
+            if known.to? == known.from {
+                return (now.since(known.noticed_at) < CATCH_UP_MS).then_some((*id, *known));
+            }
+            // The leader has yet to adopt a promotion by hand. If it keeps the recorded primary, subscribers must look it up again.
+            let seen = sightings.of_members(group);
+            let is_down = seen
+                .get(&group.primary)
+                .is_some_and(|primary| primary.verdict.is_down());
+            if is_down && proven_primary(group, &seen) == known.to {
+                return Some((*id, *known));
+            }
+            Some((
+                *id,
+                MissedSwitch {
+                    to: Some(known.from),
+                    noticed_at: now,
+                    ..*known
+                },
+            ))
+        };
+        self.found = Arc::new(self.found.iter().filter_map(remaining).collect());
     }
 
     pub(super) fn look(&mut self, state: &State, sightings: &dyn Sightings, now: Instant) {
@@ -39,22 +63,38 @@ impl MissedSwitches {
         self.looked_at = now;
         let mut found = BTreeMap::new();
         for group in state.groups() {
-            if !shows_replaced_primary(group, &sightings.of_members(group)) {
-                continue;
-            }
+            let seen = sightings.of_members(group);
             let known = self.found.get(&group.id).filter(|known| known.from == group.primary);
-            if known.is_none() {
-                let (name, primary) = (group.name.as_str(), group.primary);
-                warn!(target: "cfgserver::app", group = name, %primary, "no leader, and the primary was replaced: withholding its address");
+            // A switch still counts when its evidence is gone: the old primary may have restarted as a master.
+            let has_switched = known.is_some_and(|known| known.to != Some(known.from));
+            if has_switched || shows_replaced_primary(group, &seen) {
+                let to = proven_primary(group, &seen);
+                let unchanged = known.filter(|known| known.to == to).copied();
+                found.insert(group.id, unchanged.unwrap_or_else(|| notice(group, to, now)));
+            } else if let Some(undone) = known {
+                found.insert(group.id, *undone);
             }
-            let new = MissedSwitch {
-                from: group.primary,
-                noticed_at: now,
-            };
-            found.insert(group.id, known.copied().unwrap_or(new));
         }
         if found != *self.found {
             self.found = Arc::new(found);
         }
+    }
+}
+
+fn notice(group: &Group, to: Option<Address>, now: Instant) -> MissedSwitch {
+    let from = group.primary;
+    let group = group.name.as_str();
+    match to {
+        Some(primary) => {
+            warn!(target: "cfgserver::app", group, %primary, "no leader: answering with the primary that this node sees")
+        }
+        None => {
+            warn!(target: "cfgserver::app", group, primary = %from, "no leader, and the primary was replaced: withholding its address")
+        }
+    }
+    MissedSwitch {
+        from,
+        to,
+        noticed_at: now,
     }
 }

@@ -7,9 +7,11 @@
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::ring::CharSign;
+use cfgserver_model::text::format_duration;
 use cfgserver_model::{Address, DurationMs, Instant, NodeId, Revision, Term};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +22,8 @@ use crate::proxies::{
     AGENT_TIMEOUT_MS, FORGET_AFTER_MS, Fork, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate, Subscribers,
 };
 
+/// The state of a proxy without an agent that has lost its node, and has not subscribed again.
+pub const UNSUBSCRIBED_STATE: &str = "unsubscribed";
 /// How long a permission to restart lasts. A new leader grants none until those of its predecessor
 /// have expired.
 pub(super) const RESTART_TIMEOUT_MS: DurationMs = 30_000;
@@ -57,6 +61,26 @@ pub struct ProxyRegistry {
     announced: Subscribers,
     /// The subscribers that their nodes had before a silence or before this term, and that have not been seen since.
     missing: Subscribers,
+    /// When those were last listed, by host. The default is the start of the term.
+    missing_since: BTreeMap<String, Instant>,
+}
+
+/// Why a proxy may miss a switch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProxySilence {
+    Refused,
+    Unreported(DurationMs),
+    Unsubscribed(DurationMs),
+}
+
+impl fmt::Display for ProxySilence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Refused => f.write_str("the nodes refuse its agent's reports"),
+            Self::Unreported(ms) => write!(f, "its agent has not reported for {}", format_duration(ms)),
+            Self::Unsubscribed(ms) => write!(f, "BDRP has been subscribed to no node for {}", format_duration(ms)),
+        }
+    }
 }
 
 /// How well the proxies of a pool can enforce its client allowlist.
@@ -160,6 +184,9 @@ pub struct RunningPool {
 impl ProxyRow {
     /// Returns the label for the proxy's state in listings.
     pub fn state_label(&self) -> &'static str {
+        if self.unsubscribed && self.state == ProxyState::Connected {
+            return UNSUBSCRIBED_STATE;
+        }
         state_word(self.state, self.hangs, self.refused)
     }
 }
@@ -322,19 +349,22 @@ impl ProxyRegistry {
         is_known || was_subscriber
     }
 
-    /// Returns the proxies of these pools whose agents are unreachable or may not report, and for how long. They
-    /// may miss a switch.
-    pub fn unreachable(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, DurationMs> {
-        let proxies = self.proxies.iter().filter(|(_, known)| may_use(&known.report, pools));
-        let silent = proxies
-            .filter(|(_, known)| !known.is_gone(now))
-            .filter_map(|(address, known)| {
-                let ms = known
-                    .silent_ms(now)
-                    .filter(|ms| *ms >= AGENT_TIMEOUT_MS || known.report.refused)?;
-                Some((address.clone(), ms))
+    /// Returns the proxies that may use these pools, and may miss a switch.
+    pub fn unreachable(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, ProxySilence> {
+        let silent = self
+            .proxies
+            .iter()
+            .filter(|(_, known)| may_use(&known.report, pools) && !known.is_gone(now))
+            .filter_map(|(address, known)| match known.silent_ms(now)? {
+                ms if ms >= AGENT_TIMEOUT_MS => Some((address.clone(), ProxySilence::Unreported(ms))),
+                _ if known.report.refused => Some((address.clone(), ProxySilence::Refused)),
+                _ => None,
             });
-        silent.collect()
+        let deaf = self
+            .deaf_proxies(now)
+            .into_iter()
+            .map(|row| (row.address, ProxySilence::Unsubscribed(row.silent_ms)));
+        silent.chain(deaf).collect()
     }
 
     /// Returns the running proxies that read from a replica, each with whether it can read from the primary instead.
@@ -417,8 +447,7 @@ impl ProxyRegistry {
         self.addresses(uses).count() as u64
     }
 
-    /// Returns the proxies that run a pool version before `version`, or an unknown ring. `ignored` does not apply to the forks:
-    /// they follow a cutover by themselves, whichever ring they have.
+    /// Returns the proxies that run a pool version before `version`, or an unknown ring.
     pub fn outdated(
         &self,
         pool: &PoolName,
@@ -427,9 +456,11 @@ impl ProxyRegistry {
         now: Instant,
     ) -> Vec<String> {
         let is_behind = |known: &RegisteredProxy| known.report.pools.get(pool).is_some_and(|runs| *runs < version);
-        let is_ignored = |known: &RegisteredProxy| known.fork().is_none() && ignored.contains(&known.report.address);
-        let behind = self.addresses(|known| !known.is_sentinel_aware() && is_behind(known) && !is_ignored(known));
-        behind.chain(self.without_agent(pool, now).into_keys()).collect()
+        let behind = self.addresses(|known| !known.is_sentinel_aware() && is_behind(known));
+        behind
+            .chain(self.without_agent(pool, now).into_keys())
+            .filter(|proxy| !ignored.contains(proxy))
+            .collect()
     }
 
     /// Returns the proxies that are [ahead of the restored pool](ProxyReport::is_ahead_of_backup) and do not
@@ -452,7 +483,7 @@ impl ProxyRegistry {
         let (pool, matched) = (BTreeSet::from([pool]), self.subscriptions_of_agents(now));
         let is_ignored = |known: &RegisteredProxy| {
             let address = &known.report.address;
-            ignored.contains(address) || matched.contains(address.as_str())
+            ignored.contains(address) || ignored.contains(&known.name()) || matched.contains(address.as_str())
         };
         let uses = |known: &&RegisteredProxy| may_use(&known.report, &pool) && !is_ignored(known);
         let known = self.proxies.values().filter(uses);
@@ -502,6 +533,7 @@ impl ProxyRegistry {
                 unsubscribed: known.lacks_subscription(&subscribed),
                 ..known.row(state, now)
             })
+            .chain(self.deaf_proxies(now).into_iter().filter(|_| pool.is_none()))
             .collect()
     }
 }

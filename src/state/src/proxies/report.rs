@@ -218,6 +218,9 @@ pub enum ProxyRequest {
         node: NodeId,
         /// The node's complete list.
         proxies: Vec<ObservedProxy>,
+        /// Whether this is its first list since it started.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_first: bool,
     },
     /// Requests the leader's update for this node.
     News { node: NodeId },

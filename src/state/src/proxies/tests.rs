@@ -314,7 +314,7 @@ fn a_proxy_with_a_silent_agent_stays_known_while_nodes_and_leaders_change() {
     assert!(registry.unreachable(&pools, later.minus(1)).is_empty());
     assert_eq!(
         registry.unreachable(&pools, later),
-        [(address.clone(), AGENT_TIMEOUT_MS)].into()
+        [(address.clone(), ProxySilence::Unreported(AGENT_TIMEOUT_MS))].into()
     );
     let other = PoolName::new("q").unwrap();
     assert!(registry.unreachable(&BTreeSet::from([&other]), later).is_empty());
@@ -330,7 +330,7 @@ fn a_proxy_with_a_silent_agent_stays_known_while_nodes_and_leaders_change() {
     let mut registry = next_leader(2, 2, &mut nodes[1], later);
     assert_eq!(
         registry.unreachable(&pools, later),
-        [(address.clone(), AGENT_TIMEOUT_MS + 1_000)].into()
+        [(address.clone(), ProxySilence::Unreported(AGENT_TIMEOUT_MS + 1_000))].into()
     );
     assert_eq!(registry.list(None, &State::default(), later)[0].node, 1);
 
@@ -593,7 +593,7 @@ fn each_fork_lacks_a_rule_that_the_other_has() {
 }
 
 #[test]
-fn a_fork_with_an_old_ring_cannot_be_ignored() {
+fn a_proxy_with_an_old_ring_holds_a_split_back_unless_it_is_ignored() {
     let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
     let stock = seen(report(2, ProxyState::Runs, 1), 0);
     registry.merge(
@@ -603,7 +603,8 @@ fn a_fork_with_an_old_ring_cannot_be_ignored() {
         now,
     );
     let ignored = BTreeSet::from(["10.1.9.1:7", "10.1.9.2:22121"].map(str::to_owned));
-    assert_eq!(registry.outdated(&pool(), 2, &ignored, now), ["10.1.9.1:7"]);
+    assert_eq!(registry.outdated(&pool(), 2, &BTreeSet::new(), now).len(), 2);
+    assert!(registry.outdated(&pool(), 2, &ignored, now).is_empty());
 }
 
 #[test]
@@ -626,4 +627,38 @@ fn the_subscriber_of_a_dead_node_is_remembered_until_an_operator_forgets_it() {
     next.merge(3, bdrp(), &state, later);
     next.merge(3, Vec::new(), &state, later);
     assert!(!blocks(next, later), "it has moved to node 3, and was stopped");
+}
+
+#[test]
+fn a_bdrp_is_deaf_only_if_it_has_lost_its_node_and_stays_away() {
+    let state = State::default();
+    let bdrp = || vec![of_fork(Fork::Bdrp, 1, ProxyState::Connected, None)];
+    // What the nodes report 10 s after the subscription: the node, whether it has restarted, and whether it lists the proxy.
+    for (story, report, is_deaf) in [
+        ("the node is lost", None, true),
+        ("the node is back without it", Some((1, true, false)), true),
+        ("the node is back with it", Some((1, true, true)), false),
+        ("the proxy was stopped", Some((1, false, false)), false),
+        ("the proxy has moved", Some((2, false, true)), false),
+    ] {
+        let mut registry = ProxyRegistry::default();
+        registry.merge(1, bdrp(), &state, Instant(0));
+        for now in (10_000..=40_000).step_by(5_000).map(Instant) {
+            if let Some((node, has_restarted, lists_it)) = report {
+                if has_restarted && now == Instant(10_000) {
+                    registry.note_restart(node, now);
+                }
+                registry.merge(node, if lists_it { bdrp() } else { Vec::new() }, &state, now);
+            }
+            let expected = is_deaf && now >= Instant(30_000);
+            let is_listed = registry
+                .list(None, &state, now)
+                .iter()
+                .any(|row| row.state_label() == "unsubscribed");
+            let blocks_moves = registry.unreachable(&BTreeSet::new(), now).contains_key("10.1.9.1");
+            assert_eq!((is_listed, blocks_moves), (expected, expected), "{story}, {now:?}");
+        }
+        assert_eq!(registry.forget("10.1.9.1", Instant(40_000)), is_deaf, "{story}");
+        assert!(registry.unreachable(&BTreeSet::new(), Instant(40_000)).is_empty());
+    }
 }

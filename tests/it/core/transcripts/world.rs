@@ -779,6 +779,7 @@ impl TranscriptNode {
             volatile_keys: 0,
             loaded: LoadedKeys::Unknown,
             aof: AofState::Off,
+            aof_bytes: 0,
             evicted_keys: 0,
             clients: 1,
             uptime_s: 60,

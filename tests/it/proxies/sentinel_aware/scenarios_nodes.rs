@@ -168,7 +168,9 @@ fn a_node_without_a_leader_lets_its_subscribers_go_only_when_it_sees_a_promotion
     for proxy in &proxies {
         wait_until("the proxy tries again", FAILOVER, || proxy.connected_since(settled));
     }
-    assert_eq!(node.primary_of("pool-one"), 0);
+    wait_until("it names the promoted replica", SOON, || {
+        node.primary_of("pool-one") == stage.groups[0].members[1].port
+    });
     let listed = node.call(&["SENTINEL", "REPLICAS", "pool-one"]);
     let promoted = stage.groups[0].members[1].port.to_string();
     assert!(
@@ -179,16 +181,14 @@ fn a_node_without_a_leader_lets_its_subscribers_go_only_when_it_sees_a_promotion
         "{listed}"
     );
     let flags = node.call(&["SENTINEL", "MASTER", "pool-one"]);
-    assert!(flags.field("flags").unwrap().contains("o_down"), "{flags}");
+    assert_eq!(flags.field("flags"), Some("master"));
     assert_eq!(node.primary_of("pool-two"), stage.groups[1].members[0].port);
     let heartbeat = other.call(&["psubscribe", "+switch-master"]);
     assert_eq!(heartbeat.items().len(), 3, "a subscriber of other groups stays");
 }
 
-/// The healthy shard should keep working. But the survivor takes the promotion for one by a leader that it cannot reach, and withholds
-/// the group's address. NetEase's proxy has no other node to ask, and closes its pool if one group is missing.
 #[test]
-fn expected_failure_a_promotion_by_hand_without_a_majority_closes_the_pool_of_netease() {
+fn a_promotion_by_hand_without_a_majority_serves_netease_and_clients_of_one_node() {
     let Some(world) = Lab::open() else { return };
     let mut stage = Stage::with_down_after(&world, &NAMES, 1_000);
     let survivor = stage.cluster.followers()[0];
@@ -199,10 +199,37 @@ fn expected_failure_a_promotion_by_hand_without_a_majority_closes_the_pool_of_ne
     }
     stage.groups[0].members[0].kill();
     stage.groups[0].members[1].call(&["REPLICAOF", "NO", "ONE"]);
-    wait_until("the pool closes; if not, this no longer fails", FAILOVER, || {
-        stage.cluster.nodes[survivor].primary_of("pool-one") == 0 && !proxy.ready()
+    let promoted_at = now();
+    let promoted = stage.groups[0].members[1].port;
+    wait_until("both follow", FAILOVER, || {
+        ask_first_that_greets(&stage, "pool-one") == promoted && proxy.connected_since(promoted_at) && proxy.ready()
     });
-    holds_for("it stays closed", Duration::from_secs(1), || !proxy.ready());
+
+    stage.groups[0].members[0].restart();
+    holds_for(
+        "the old primary has only restarted as a master",
+        Duration::from_secs(2),
+        || ask_first_that_greets(&stage, "pool-one") == promoted && proxy.ready(),
+    );
+    stage.groups[0].members[1].kill();
+    stage.groups[0].members[1].restart();
+    wait_until("no process is proven", FAILOVER, || {
+        ask_first_that_greets(&stage, "pool-one") == 0
+    });
+    assert_eq!(
+        ask_first_that_greets(&stage, "pool-two"),
+        stage.groups[1].members[0].port
+    );
+}
+
+/// Looks up a primary as Lettuce does: it tries no other node once one has accepted its connection.
+fn ask_first_that_greets(stage: &Stage, group: &str) -> u16 {
+    let first = stage
+        .cluster
+        .nodes
+        .iter()
+        .find(|node| node.try_call(&["PING"]).is_some());
+    first.unwrap().primary_of(group)
 }
 
 #[test]

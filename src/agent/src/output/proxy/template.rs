@@ -1,6 +1,6 @@
 //! Loads the operator's template, and derives from it the pools with the cluster's servers and the group of each server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::output::members::{advice, pools_of_replicas};
 use crate::output::plan::{ServerGroups, full_name};
 use crate::output::pools::TrackedPools;
 use crate::output::{read_template, reshaped};
-use crate::proxy_file::Template;
+use crate::proxy_file::{ProxyKind, ProxyServer, Template};
 use crate::{RoutingTable, TrackedTopology};
 
 /// An edit of the template counts as complete when the file has not changed for this long.
@@ -32,6 +32,32 @@ pub(super) fn read_shaped_template(
     let source = read_template(proxy, path)?;
     let shaped = reshaped(&source, pools, path)?;
     Ok((source, shaped))
+}
+
+/// For each pool and server of a template, whether it lists replicas.
+struct ReplicaReaders<'t>(BTreeMap<&'t str, BTreeMap<String, bool>>);
+
+impl<'t> ReplicaReaders<'t> {
+    fn of(source: &'t Template) -> Self {
+        let mut pools: BTreeMap<&str, BTreeMap<String, bool>> = BTreeMap::new();
+        for server in source.servers() {
+            pools
+                .entry(&server.pool)
+                .or_default()
+                .insert(server.ring_name(), !server.replicas.is_empty());
+        }
+        Self(pools)
+    }
+
+    /// A server that only the cluster's pool has reads from replicas if all those of the template do.
+    fn includes(&self, server: &ProxyServer) -> bool {
+        self.0
+            .get(server.pool.as_str())
+            .is_some_and(|servers| match servers.get(&server.ring_name()) {
+                Some(has_replicas) => *has_replicas,
+                None => servers.values().all(|has_replicas| *has_replicas),
+            })
+    }
 }
 
 impl ManagedProxy {
@@ -155,6 +181,7 @@ impl ManagedProxy {
     pub(super) fn find_groups(&mut self) {
         self.by_name = self.groups_by(&self.found.merged_with(&self.given_names()));
         let topology_groups = self.pools.groups();
+        let reading = ReplicaReaders::of(&self.source);
         for (index, server) in self.template.servers().iter().enumerate() {
             let name = &server.ring_name();
             if topology_groups.contains_key(&full_name(server)) {
@@ -162,6 +189,11 @@ impl ManagedProxy {
             }
             if let Some(replicas) = self.pools.readable(&server.pool, name) {
                 self.by_name.readable.insert(index, replicas.clone());
+            } else if self.proxy.kind == ProxyKind::Bdrp
+                && !self.by_name.reads.contains_key(&index)
+                && !reading.includes(server)
+            {
+                self.by_name.readable.insert(index, BTreeSet::new());
             }
         }
         self.groups = self.by_name.clone();

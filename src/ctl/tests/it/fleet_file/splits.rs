@@ -192,8 +192,14 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
         ignore_proxy: vec!["10.9.0.1".to_owned()],
         ..wanted
     };
-    assert!(cluster.refusal(&accepted).1.contains("proxy 10.9.0.1 has no agent"));
-    cluster.old_proxies.insert("10.9.0.1".to_owned(), Fork::Netease);
+    let (plan, _) = cluster.plan(&accepted);
+    assert_eq!(plan.refused, []);
+    assert!(
+        plan.mind
+            .iter()
+            .any(|line| line.starts_with("Keys are lost if proxy 10.9.0.1 does use pool p"))
+    );
+    cluster.old_proxies.insert("10.9.0.3".to_owned(), Fork::Netease);
     let (_, text) = cluster.refusal(&accepted);
     assert!(
         text.contains("larger instances") && !text.contains("install an agent"),

@@ -26,8 +26,8 @@ pub(crate) fn switch_with_lost_writes<'a>(facts: &Facts<'a>, member: &MemberFact
 }
 
 /// Whether a failover from a process that has ended is known to have left no write behind. A replica that was connected to the end can lack
-/// only what was still in the primary's buffers. Those were empty if the primary was idle, or has saved a snapshot right at the fork, as it
-/// does in an orderly stop.
+/// only what was still in the primary's buffers. Those were empty if its append-only file has not grown since it was seen at the fork, or if it
+/// has saved a snapshot right there, as it does in an orderly stop.
 ///
 /// `former` is the sighting at the old primary's address, and `restarted` the INFO of the new process there.
 pub fn is_proven_lossless(
@@ -60,6 +60,12 @@ pub fn is_proven_lossless(
         .and_then(InstanceInfo::fork_position)
         .filter(|saved| saved.replid == end.replid)
         .map(|saved| saved.offset);
+    // A primary that looked idle may have dropped its replica and taken a write since.
+    let has_same_file =
+        |info: &InstanceInfo| info.aof_bytes > 0 && info.aof_bytes == former.continuity.former_aof_bytes;
+    if saved.is_none() && !restarted.is_none_or(has_same_file) {
+        return false;
+    }
     // The later of the two must not be past the fork, nor before any write.
     sampled
         .max(saved)

@@ -31,10 +31,7 @@ pub(crate) fn common_source(facts: &Facts<'_>) -> Option<Address> {
 /// Whether a node's own probes show that another member has been promoted in place of the recorded primary. A node without a
 /// leader has no other evidence of a switch.
 pub fn shows_replaced_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
-    let info = |address: &Address| {
-        let sighting = seen.get(address).filter(|sighting| sighting.verdict == Verdict::Up)?;
-        sighting.last_info.as_deref()
-    };
+    let info = |address: &Address| info_if_up(seen.get(address)?);
     let primary = info(&group.primary);
     if primary.is_some_and(|primary| primary.primary_link_up && group.upstream_replica(primary).is_some()) {
         return true;
@@ -43,6 +40,43 @@ pub fn shows_replaced_primary(group: &Group, seen: &BTreeMap<Address, Sighting>)
     let is_promoted = |member: &Member, info| !member.was_restarted(info) && has_replaced(group, member, info, primary);
     let mut replicas = group.replicas();
     replicas.any(|(address, member)| info(address).is_some_and(|info| is_promoted(member, info)))
+}
+
+fn info_if_up(sighting: &Sighting) -> Option<&InstanceInfo> {
+    sighting
+        .last_info
+        .as_deref()
+        .filter(|_| sighting.verdict == Verdict::Up)
+}
+
+/// Returns the present primary of a group that [has had a switch](shows_replaced_primary), if a node's own probes prove it: a process
+/// that was the primary, or was promoted, and has no such rival. One that has only started as a master proves nothing.
+pub fn proven_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Address> {
+    let mut masters = Vec::new();
+    for (address, member) in group
+        .members
+        .iter()
+        .filter(|(_, member)| !member.promoted && member.quarantine.is_none())
+    {
+        let Some(sighting) = seen.get(address) else { continue };
+        let Some(info) = sighting.last_info.as_deref().filter(|info| info.role == Role::Primary) else {
+            continue;
+        };
+        let was_in_sync = member.run_id.as_ref() == Some(&info.run_id) && member.synced;
+        if was_in_sync || sighting.continuity.promoted_at.is_some() {
+            let is_up = sighting.verdict == Verdict::Up;
+            // A successor that dies stays the primary, as any dead primary does.
+            if is_up || *address != group.primary {
+                masters.push(((is_up, is_followed(group, info)), *address));
+            }
+        }
+    }
+    masters.sort_unstable();
+    let (standing, best) = masters.pop()?;
+    masters
+        .last()
+        .is_none_or(|(rival, _)| *rival < standing)
+        .then_some(best)
 }
 
 /// Whether a master has replaced the primary and continues its history. A manually detached replica

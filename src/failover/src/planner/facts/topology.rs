@@ -42,3 +42,11 @@ pub(crate) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
     let known = group.primary_member().and_then(|member| member.run_id.as_ref());
     run_id.is_real() && known == Some(run_id)
 }
+
+/// Whether a source has accepted a replica, and has yet to send it the data. Meanwhile the replica itself shows only that its link is down.
+pub(crate) fn is_waiting_for_copy(replica: Address, source: &InstanceInfo) -> bool {
+    source
+        .replicas
+        .iter()
+        .any(|line| line.address == replica && line.offset == 0)
+}

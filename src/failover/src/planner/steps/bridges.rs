@@ -15,7 +15,7 @@ use crate::planner::facts::identity::was_primary;
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::facts::missing_keys::missing;
 use crate::planner::facts::remote_promotion::is_in_remote_promotion;
-use crate::planner::facts::topology::DesiredSource;
+use crate::planner::facts::topology::{DesiredSource, is_waiting_for_copy};
 use crate::planner::input::PlannerInput;
 use crate::planner::order::{Action, Order};
 use crate::planner::steps::plan_builder::{OrderLinkStatus, PlanBuilder};
@@ -173,6 +173,12 @@ fn is_away(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     };
     if let Verdict::Down { since } = seen.verdict {
         return builder.now.since(since) >= AWAY_MS;
+    }
+    if builder
+        .info(builder.group.primary)
+        .is_some_and(|(primary, _)| is_waiting_for_copy(bridge, &primary))
+    {
+        return false;
     }
     builder.info(bridge).is_some_and(|(info, at)| {
         let cut_off_ms = info.primary_link_down_ms.unwrap_or(DurationMs::MAX);

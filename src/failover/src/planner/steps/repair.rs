@@ -11,7 +11,7 @@ use cfgserver_state::Command;
 use crate::planner::facts::history::streams_current_history;
 use crate::planner::facts::identity::was_primary;
 use crate::planner::facts::remote_promotion::is_in_remote_promotion;
-use crate::planner::facts::topology::{DesiredSource, is_primary_itself, was_disconnected};
+use crate::planner::facts::topology::{DesiredSource, is_primary_itself, is_waiting_for_copy, was_disconnected};
 use crate::planner::input::PlannerInput;
 use crate::planner::order::Order;
 use crate::planner::state::SentOrder;
@@ -113,7 +113,7 @@ fn deviation(input: &PlannerInput<'_>, address: Address, info: &InstanceInfo) ->
         return None;
     }
     if DesiredSource::of(input, address) == DesiredSource::Bridge(followed) {
-        return is_refused(input, followed, info).then_some(Deviation::WrongPrimary);
+        return is_refused(input, address, followed, info).then_some(Deviation::WrongPrimary);
     }
     // A replica that is in sync through an unknown address reaches the same primary by another route. A chain through a
     // member of any group is repaired, as Sentinel does. Compare only the newer replication id: replicas of a forgotten
@@ -125,11 +125,11 @@ fn deviation(input: &PlannerInput<'_>, address: Address, info: &InstanceInfo) ->
 
 /// Whether a replica cannot connect to its healthy bridge, for example because of a firewall or a
 /// different password.
-fn is_refused(input: &PlannerInput<'_>, bridge: Address, info: &InstanceInfo) -> bool {
+fn is_refused(input: &PlannerInput<'_>, address: Address, bridge: Address, info: &InstanceInfo) -> bool {
     let source = input.sightings.get(&bridge).filter(|seen| seen.verdict == Verdict::Up);
     let is_well = source
         .and_then(|seen| seen.last_info.as_ref())
-        .is_some_and(|info| !info.is_link_down());
+        .is_some_and(|bridge| bridge.is_streaming() && !is_waiting_for_copy(address, bridge));
     let is_trying = info.is_link_down() && !info.is_syncing_or_loading();
     is_well && is_trying && info.primary_link_down_ms.is_none_or(|ms| ms >= WRONG_PRIMARY_MS)
 }
@@ -291,6 +291,12 @@ fn due(
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
         Deviation::WrongPrimary if was_disconnected(builder.group, info) => 0,
+        // A bridge accepts no replica until it has resynced itself, even if it was the primary.
+        Deviation::WrongPrimary
+            if info.primary.map(DesiredSource::Bridge) == Some(DesiredSource::of(builder.input, address)) =>
+        {
+            WRONG_PRIMARY_MS
+        }
         // The instance has just joined through another replica, and cannot confirm writes while it is chained.
         Deviation::WrongPrimary if builder.group.manages_minimum() && follows_replica() => 0,
         Deviation::WrongPrimary if builder.group.replicates_from_keeper(info) => keepers::UNLINKED_MS,

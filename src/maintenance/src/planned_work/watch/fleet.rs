@@ -8,7 +8,7 @@ use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::{BEFORE_PROMOTION, Command, State};
 
-use super::{FleetObservations, LAGS, PlannedStep, SILENT, own_on};
+use super::{FleetObservations, LAGS, PlannedStep, own_on, silence_text};
 use crate::planned_work::DrainRow;
 use crate::planned_work::instances::{GroupView, is_dead, out_of_sync};
 use crate::planned_work::placement::GroupSightings;
@@ -93,10 +93,10 @@ impl<'a> ReconcilePass<'a> {
         ignored: &BTreeSet<String>,
         reasons: &mut GroupedReasons,
     ) -> bool {
-        let silent = self.seen.silent_proxies(moving).into_keys();
-        let silent: Vec<String> = silent.filter(|proxy| !ignored.contains(proxy)).collect();
-        for proxy in &silent {
-            reasons.add(DrainRow::proxy(proxy), SILENT);
+        let mut silent = self.seen.silent_proxies(moving);
+        silent.retain(|proxy, _| !ignored.contains(proxy));
+        for (proxy, silence) in &silent {
+            reasons.add(DrainRow::proxy(proxy), silence_text(*silence));
         }
         !silent.is_empty()
     }

@@ -172,8 +172,11 @@ impl PlannedWorkReconciler {
         let proxies = fleet.seen.proxies(&active);
         let is_batch = ready.len() >= MOVES_AT_ONCE || proxies.is_empty() || !more_come;
         let moving: BTreeSet<GroupId> = ready.iter().map(|(id, _)| *id).collect();
-        let silent = fleet.seen.silent_proxies(&moving).into_keys().next();
-        let silent = silent.map(|proxy| format!("proxy {proxy}: {SILENT}"));
+        let silent = fleet
+            .seen
+            .silent_proxies(&moving)
+            .pop_first()
+            .map(|(proxy, silence)| format!("proxy {proxy}: {}", silence_text(silence)));
         let lagging = proxies.iter().find(|(_, follows)| !**follows);
         let lagging = lagging.map(|(proxy, _)| format!("proxy {proxy} {LAGS}"));
         if let Some(why) = lagging.or(silent) {

@@ -27,7 +27,7 @@ struct Drained {
     /// Proxies, and whether they follow.
     proxies: BTreeMap<String, bool>,
     /// Proxies whose agents are silent.
-    silent: BTreeMap<String, DurationMs>,
+    silent: BTreeMap<String, ProxySilence>,
     now: u64,
 }
 
@@ -49,7 +49,7 @@ impl FleetObservations for SeenOf<'_> {
         self.0.proxies.clone()
     }
 
-    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, DurationMs> {
+    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, ProxySilence> {
         match groups.is_empty() {
             true => BTreeMap::new(),
             false => self.0.silent.clone(),

@@ -113,6 +113,7 @@ pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
         ProxyRequest::Seen {
             node: 2,
             proxies: vec![seen],
+            is_first: false,
         },
         ProxyRequest::Restart(report),
         ProxyRequest::List {
@@ -121,6 +122,7 @@ pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
         ProxyRequest::Seen {
             node: 2,
             proxies: vec![handed_over],
+            is_first: false,
         },
         ProxyRequest::News { node: 2 },
         ProxyRequest::Forget {

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{Instant, NodeId};
+use cfgserver_model::{DurationMs, Instant, NodeId};
 
-use super::{ProxyRegistry, RegisteredProxy};
+use super::{ProxyRegistry, ProxyRow, RegisteredProxy};
 use crate::proxies::{Fork, ProxyReport, ProxyState, Subscriber, Subscribers};
+
+/// Covers the restart of a node, and BDRP's default of 10 s between two attempts to connect.
+const RESUBSCRIBE_MS: DurationMs = 30_000;
 
 /// Returns the host of an address. The port of a subscription changes with each connection.
 pub(super) fn host_of(address: &str) -> String {
@@ -23,6 +26,10 @@ impl RegisteredProxy {
         Fork::of(&self.report.kind)
     }
 
+    fn is_bdrp_subscription(&self) -> bool {
+        self.is_sentinel_aware() && self.fork() == Some(Fork::Bdrp)
+    }
+
     /// Returns the host from which the proxy or its agent connects.
     pub(super) fn host(&self) -> String {
         let source = self.report.source.clone();
@@ -30,7 +37,7 @@ impl RegisteredProxy {
     }
 
     /// Returns the address that its agent reports, or else its host.
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         if self.is_sentinel_aware() {
             return self.host();
         }
@@ -114,9 +121,7 @@ impl ProxyRegistry {
     }
 
     pub(super) fn hosts_of_subscribed_bdrp(&self, now: Instant) -> BTreeSet<String> {
-        let is_subscribed = |known: &&RegisteredProxy| {
-            known.fork() == Some(Fork::Bdrp) && known.is_sentinel_aware() && !known.is_gone(now)
-        };
+        let is_subscribed = |known: &&RegisteredProxy| known.is_bdrp_subscription() && !known.is_gone(now);
         BTreeSet::from_iter(self.proxies.values().filter(is_subscribed).map(RegisteredProxy::host))
     }
 
@@ -158,18 +163,66 @@ impl ProxyRegistry {
     pub(super) fn note_missing(&mut self, node: NodeId, now: Instant) {
         let is_gone = |known: &RegisteredProxy| known.node == node && known.is_sentinel_aware() && known.is_gone(now);
         if self.proxies.values().any(is_gone) {
-            let before = self.subscribers(now).remove(&node).unwrap_or_default();
-            self.missing.insert(node, before);
+            self.note_restart(node, now);
         }
+    }
+
+    /// Keeps the subscribers that a node had before it restarted, until they return.
+    pub fn note_restart(&mut self, node: NodeId, now: Instant) {
+        let before = self.subscribers(now).remove(&node).unwrap_or_default();
+        self.missing.insert(node, before);
+        for known in self
+            .proxies
+            .values()
+            .filter(|known| known.node == node && known.is_bdrp_subscription())
+        {
+            self.missing_since.insert(known.host(), known.heard_at);
+        }
+    }
+
+    /// Lists, by host, each BDRP without an agent that has lost its node and is overdue to subscribe again. It misses every switch.
+    pub(super) fn deaf_proxies(&self, now: Instant) -> Vec<ProxyRow> {
+        let mut lost: BTreeMap<String, (NodeId, Instant)> = BTreeMap::new();
+        for (node, subscribers) in &self.missing {
+            for subscriber in subscribers
+                .iter()
+                .filter(|one| one.kind == Fork::Bdrp && !one.has_agent)
+            {
+                let since = self.missing_since.get(&subscriber.host).unwrap_or(&self.since);
+                lost.insert(subscriber.host.clone(), (*node, *since));
+            }
+        }
+        let matched = self.subscriptions_of_agents(now);
+        for (address, known) in &self.proxies {
+            if known.is_bdrp_subscription() && !matched.contains(address.as_str()) && known.is_gone(now) {
+                lost.insert(known.host(), (known.node, known.heard_at));
+            }
+        }
+        lost.into_iter()
+            .map(|(host, (node, since))| ProxyRow {
+                address: host,
+                kind: "bdrp".to_owned(),
+                state: ProxyState::Connected,
+                hangs: false,
+                refused: false,
+                unsubscribed: true,
+                node,
+                silent_ms: now.since(since),
+                pools: Vec::new(),
+                reads: Vec::new(),
+                unrouted: Vec::new(),
+            })
+            .filter(|row| row.silent_ms >= RESUBSCRIBE_MS)
+            .collect()
     }
 
     /// Drops the missing subscribers that the list of `node` accounts for: BDRP once it has subscribed again, and NetEase's proxy,
     /// which finds another node by itself, once its own node reports.
     pub(super) fn drop_returned(&mut self, node: NodeId, now: Instant) {
-        if self.missing.values().all(BTreeSet::is_empty) {
-            return;
-        }
         let hosts = self.hosts_of_subscribed_bdrp(now);
+        self.proxies
+            .retain(|_, known| !(known.is_bdrp_subscription() && known.is_gone(now) && hosts.contains(&known.host())));
+        self.missing_since.retain(|host, _| !hosts.contains(host));
         for (former, subscribers) in &mut self.missing {
             subscribers.retain(|one| match one.kind {
                 Fork::Bdrp => !hosts.contains(&one.host),
@@ -186,6 +239,7 @@ impl ProxyRegistry {
         for subscribers in self.missing.values_mut() {
             subscribers.retain(|one| one.host != host);
         }
+        self.missing_since.remove(host);
         self.subscribers(now) != before
     }
 

@@ -217,3 +217,35 @@ fn a_replica_waits_until_the_bridge_has_as_much() {
     });
     assert_eq!(fleet.order(), None);
 }
+
+#[test]
+fn a_replica_stays_with_a_bridge_that_is_about_to_serve_it() {
+    let mut fleet = Fleet::new(&[BRIDGE]);
+    fleet.change(OTHER, |info| {
+        info.primary = Some(BRIDGE);
+        info.primary_link_up = false;
+        info.primary_link_down_ms = None;
+    });
+    let is_refused = |fleet: &Fleet| {
+        let input = PlannerInput {
+            group: &fleet.group,
+            sightings: &fleet.seen,
+            fleet: &Regions,
+            ..scene()
+        };
+        let mut wrong_since = BTreeMap::new();
+        crate::planner::steps::repair::observe(&input, &BTreeMap::new(), &mut wrong_since, NOW);
+        wrong_since.contains_key(&OTHER)
+    };
+    assert!(is_refused(&fleet));
+    fleet.change(BRIDGE, |info| info.role = Role::Primary);
+    assert!(!is_refused(&fleet), "the bridge has returned as a master");
+    fleet.change(BRIDGE, |info| {
+        info.role = Role::Replica;
+        info.replicas = vec![cfgserver_model::ReplicaLine {
+            address: OTHER,
+            offset: 0,
+        }];
+    });
+    assert!(!is_refused(&fleet), "the bridge rewrites its append-only file first");
+}

@@ -38,7 +38,9 @@ fn a_wish_moves_the_primary_once() {
 fn a_wish_waits_for_its_replica_and_for_proxies_and_ends_with_its_time() {
     let mut fleet = Drained::new();
     fleet.wishes(THERE);
-    fleet.silent.insert("10.1.9.4:22121".to_owned(), 180_000);
+    fleet
+        .silent
+        .insert("10.1.9.4:22121".to_owned(), ProxySilence::Unreported(180_000));
     assert!(fleet.waits()[0].contains("its agent is not reporting"));
     fleet.silent.clear();
     let good = fleet.seen.remove(&THERE).unwrap();
