@@ -82,6 +82,7 @@ const GOALS: &[&str] = &[
     "big key: ordered",
     "decider: handed over",
     "filling: all keys listed",
+    "filling: resumed",
     "filling: values saved",
     "key: conflict",
     "key: copied",
@@ -94,6 +95,7 @@ const GOALS: &[&str] = &[
     "restart: with all data",
     "restart: with an older file",
     "write: lost against a younger one",
+    "write: replaced",
     "write: stranded",
 ];
 
@@ -101,7 +103,11 @@ fn run(seed: u64, story: Story) -> Run {
     let mut world = World::new(seed, story);
     Run {
         result: panics::catch(|| {
-            world.run()?;
+            if seed % 8 == 7 {
+                world.interrupt_filling()?;
+            } else {
+                world.run()?;
+            }
             symmetry::check(seed, &mut world.story)?;
             accidents::check(seed, &mut world)
         }),

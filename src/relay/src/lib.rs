@@ -20,6 +20,7 @@
 
 mod after_fork;
 mod batch;
+mod checkpoint;
 mod filter;
 mod history;
 mod mark;
@@ -39,6 +40,7 @@ pub use batch::{
     CopyRequest, DIGEST_SCRIPT, ExpiryLookup, FieldStep, KeyDump, LOOKUP_SCRIPT, MEMBER_TYPES, MEMBERS_SCRIPT,
     MemberValue, RESTORE_MARK_SCRIPT, script_with_limits,
 };
+pub use checkpoint::{FillCheckpoint, ScanPosition};
 pub use history::SideHistory;
 pub use mark::{BatchStamp, FillMode, RelayMark};
 pub use noter::{FieldExpiryStyle, KeyEvent, NOTE_INTERVAL_MS, StreamAnnotator, StreamNotes};

@@ -13,6 +13,7 @@
 mod copies;
 mod decider;
 mod expiries;
+mod fill;
 mod flights;
 mod late_writes;
 mod lookups;
@@ -27,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fill::Fill;
 use flights::{InFlightQueue, InFlightUnit, OutgoingItem, WriteOrigin};
 use lookups::ExpiryTimes;
 use outbox::Outbox;
@@ -69,7 +71,7 @@ pub enum RelayOrder {
     RequestCopies(CopyRequest),
     /// Reads expiry times on the follower. The answer arrives in its stream.
     LookUp(ExpiryLookup),
-    /// Saves a write that lost against a newer one or failed on the decider. Must finish before
+    /// Saves a write that is lost: it cannot be put before a newer one, or failed on the decider. Must finish before
     /// later orders are executed.
     Save(RelaySide, Vec<Bytes>),
 }
@@ -119,6 +121,8 @@ pub struct RelayCounters {
     /// The most recent conflicts, newest first.
     pub recent: VecDeque<Conflict>,
     pub copied: u64,
+    /// Number of delayed writes that were dropped because a later write has replaced them. They are not lost.
+    pub replaced: u64,
     /// Number of commands that were not forwarded, by command name.
     pub unsupported: BTreeMap<String, u64>,
 }
@@ -214,7 +218,7 @@ pub struct Relay {
     /// Keys that the background comparison found to differ. A write removes its key.
     watched: BTreeSet<Bytes>,
     may_copy: bool,
-    is_scanned: bool,
+    fill: Fill,
     hands_over: bool,
     /// Since when the follower's mark lacks progress that would spare the next relay some copies.
     stale_since_ms: Option<u64>,
@@ -268,7 +272,7 @@ impl Relay {
             decider_times: Timeline::default(),
             last_echo: None,
             round_trip_ms: 0,
-            unsettled: UnsettledKeys::new(names),
+            unsettled: UnsettledKeys::new(names, start.resumes_fill),
             questions: BTreeMap::new(),
             asked: (0, 0),
             asked_members_ms: 0,
@@ -276,7 +280,7 @@ impl Relay {
             big_answered_ms: 0,
             watched: BTreeSet::new(),
             may_copy: true,
-            is_scanned: false,
+            fill: Fill::new(start.checkpoint, start.resumes_fill),
             hands_over: false,
             stale_since_ms: None,
             histories: [start.decider, 1 - start.decider].map(|at| start.histories[at].clone()),
@@ -337,6 +341,7 @@ impl Relay {
         if self.end.is_none() && self.began_at.is_some() {
             self.send();
             self.ask();
+            self.ask_for_fill();
             self.end_filling();
             self.report_progress();
             self.hand_over();
@@ -419,20 +424,14 @@ impl Relay {
             .stale_since_ms
             .is_some_and(|since_ms| is_due(since_ms, PROGRESS_MS));
         let has_room = self.to_follower.has_room(self.limits.window_bytes);
-        let is_wanted = is_stale
-            || self.unsettled.has_set_updates() && self.filling() == FillMode::No
-            || is_due(self.to_follower.sent_ms, HEARTBEAT_MS);
+        let is_wanted = is_stale || self.unsettled.has_set_updates() || is_due(self.to_follower.sent_ms, HEARTBEAT_MS);
         if self.to_follower.has_steps() || is_wanted && has_room {
             self.flush_to_follower();
         }
     }
 
     fn flush_to_follower(&mut self) {
-        // A restart begins the fill again, so the names of unsettled keys need not be stored until it ends.
-        let names = match self.filling() {
-            FillMode::No => self.unsettled.take_set_updates(),
-            _ => Vec::new(),
-        };
+        let names = self.unsettled.take_set_updates();
         let mark = &mut self.to_follower.mark;
         mark.applied = mark.applied.max(self.handled);
         mark.conflicts_checked = mark.conflicts_checked.max(self.judged.min(self.handled));

@@ -4,6 +4,7 @@
 //! | observed | plan |
 //! |---|---|
 //! | both marks, both histories | resume where the last relay stopped |
+//! | the same during a fill, with its checkpoint | the fill resumes too |
 //! | a mark refers to offsets lost in a failover | resume where the new history begins |
 //! | one side has no mark | that side follows and is filled; it is never copied from |
 //! | an operator has asked to empty both sides | both are emptied with their first marks, then as without marks |
@@ -20,6 +21,7 @@ use std::ops::Range;
 use cfgserver_model::defects::{self, Mutation};
 pub use losses::SideLosses;
 
+use super::checkpoint::FillCheckpoint;
 use super::history::SideHistory;
 use super::mark::{BatchStamp, FillMode, RelayMark};
 
@@ -78,6 +80,10 @@ pub struct StartPlan {
     pub losses: [SideLosses; 2],
     /// Where an archive has the writes that the decider has lost, and that the follower has applied.
     pub after_fork: Option<(String, Range<u64>)>,
+    /// The start of a fill, if there is one.
+    pub checkpoint: FillCheckpoint,
+    /// Whether that is the last relay's fill. The follower's names of unsettled keys still count then.
+    pub resumes_fill: bool,
 }
 
 /// Where forwarding of one side's writes can resume.
@@ -112,6 +118,7 @@ impl StartPlan {
     pub fn plan(
         sides: &[ObservedSide; 2],
         wish: DesiredRoles,
+        checkpoint: Option<&FillCheckpoint>,
         relay: u64,
         now_ms: u64,
     ) -> Result<Self, UndecidedError> {
@@ -163,7 +170,9 @@ impl StartPlan {
             None if flushes => wish.decider,
             None => match wish.fill.filter(|(_, epoch)| *epoch > highest(|mark| mark.epoch)) {
                 Some((filled, epoch)) if epoch <= wish.epoch => 1 - filled,
-                Some((_, epoch)) => return Self::plan(sides, DesiredRoles { epoch, ..wish }, relay, now_ms),
+                Some((_, epoch)) => {
+                    return Self::plan(sides, DesiredRoles { epoch, ..wish }, checkpoint, relay, now_ms);
+                }
                 None if sides[1 - wish.decider].is_empty => wish.decider,
                 None if sides[wish.decider].is_empty => 1 - wish.decider,
                 None => return Err(UndecidedError),
@@ -222,10 +231,19 @@ impl StartPlan {
         };
         first[follower].confirmed = readable(follower, first[follower].confirmed, applied[follower]);
         first[follower].conflicts_checked = readable(decider, first[follower].conflicts_checked, applied[decider]);
+        let ids = [decider, follower].map(|at| sides[at].history.id.clone());
+        let unfinished = marks[follower].filter(|mark| mark.filling != FillMode::No);
+        let resumable = checkpoint.filter(|checkpoint| {
+            let is_its_fill =
+                unfinished.is_some_and(|mark| mark.fill_generation == fills) && checkpoint.generation == fills;
+            is_its_fill && is_whole(decider) && checkpoint.ids == ids
+        });
         let needed = match (rests[follower], rests[decider]) {
             // A decider lists unsettled keys only if a failover has taken it back to when it was the follower.
             (ResumePoint::After(_), ResumePoint::After(_))
-                if is_whole(follower) && !is_cut_short && !sides[decider].has_unsettled_keys =>
+                if (is_whole(follower) || resumable.is_some())
+                    && !is_cut_short
+                    && !sides[decider].has_unsettled_keys =>
             {
                 FillMode::No
             }
@@ -257,7 +275,16 @@ impl StartPlan {
         let former = marks[decider]
             .filter(|_| has_fork)
             .map_or(u64::MAX, |old| old.confirmed);
+        let resumed = resumable.filter(|_| needed == FillMode::No);
         Ok(Self {
+            resumes_fill: resumed.is_some(),
+            checkpoint: resumed.cloned().unwrap_or(FillCheckpoint {
+                generation: fills,
+                ids,
+                began_ms: now_ms,
+                is_repeated: unfinished.is_some(),
+                position: None,
+            }),
             seen: first[decider].confirmed.min(former),
             losses,
             after_fork: marks[follower].and_then(|mark| after_fork(&sides[decider], mark)),
@@ -313,7 +340,9 @@ mod tests {
             events[at](&mut side);
             side
         });
-        StartPlan::plan(&sides, wish, 1, 1).ok().map(|start| start.decider)
+        StartPlan::plan(&sides, wish, None, 1, 1)
+            .ok()
+            .map(|start| start.decider)
     }
 
     #[test]

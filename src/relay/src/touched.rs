@@ -102,6 +102,8 @@ pub(super) struct KeyWrites {
     /// A write that must not be replayed after a copy.
     pub(super) doubtful: u64,
     pub(super) replaced: u64,
+    /// A write that counts as `replaced` only because a reset was dropped for it.
+    pub(super) won: u64,
     time_replaced: u64,
     /// A write to the whole key that depends on its previous value.
     changed: u64,

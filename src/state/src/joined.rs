@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::pools::{JoinedPair, JoinedPoolsRecord, PoolName, PoolServer, ServerName, StreamCheck};
-use cfgserver_model::{Address, Group, GroupName, Revision};
+use cfgserver_model::{Address, Group, GroupName, LostWrites, Revision, WriteLoss};
 use serde::{Deserialize, Serialize};
 
 use super::apply::ApplyContext;
@@ -77,6 +77,12 @@ impl State {
     /// Returns the name and record of the joined pair with a pool that uses `group`.
     pub fn joined_of(&self, group: &GroupName) -> Option<(&PoolName, &JoinedPair)> {
         self.pools_of(group).iter().find_map(|pool| self.joined_with(pool))
+    }
+
+    /// Whether operators are shown a loss that the nodes have recorded. In joined pools, a mere doubt is not: the keepers bring back
+    /// what a primary has streamed, and report what they cannot.
+    pub fn reports_loss(&self, group: &GroupName, lost: &LostWrites) -> bool {
+        !matches!(lost.loss, WriteLoss::Unknown { bytes_max: None, .. }) || self.joined_of(group).is_none()
     }
 
     /// Returns the pairs of groups that hold the same keys, each with the name of its first server.

@@ -21,7 +21,7 @@ pub use extent::{PsyncOffer, ReplicationIds, StreamExtent};
 pub use followed_primary::{SourcePrimaryInfo, counts_keepers};
 pub use relays::{
     CheckedGroup, EXAMPLES_MAX, JOINED_CLOCK_SKEW_MS_MAX, JoinedReport, KeyExample, PairSide, Promotion, RelayPair,
-    StreamCheckReport, SupersededWrites, add_counts, add_examples,
+    StreamCheckReport, SupersededWrites, SyncProgress, add_counts, add_examples,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

@@ -7,7 +7,7 @@ use cfgserver_model::pools::UNSETTLED_SET_KEY;
 use cfgserver_model::writes::MemberType;
 use cfgserver_relay::{
     Batch, BatchStamp, CopyRequest, ExpiryLookup, KeyDump, ObservedSide, Relay, RelayExit, RelayOrder, RelaySide,
-    StartPlan, StrandedWrites, UnitAssembler, WritesAfterFork,
+    ScanPosition, StartPlan, StrandedWrites, UnitAssembler, WritesAfterFork,
 };
 
 use super::server::{COMMAND_BYTES, Server, name_of};
@@ -57,8 +57,7 @@ pub(super) struct Process {
     backlog: Option<Reader>,
     pub(super) requests: [VecDeque<Request>; 2],
     replies: VecDeque<(u64, Vec<KeyDump>)>,
-    /// How many sides a filling has listed.
-    scans: usize,
+    scan: Option<ScanPosition>,
     /// The big key whose members are being listed, and whether those of the follower have been.
     member_scan: Option<(Bytes, MemberType, bool)>,
 }
@@ -169,12 +168,25 @@ impl Process {
             None => self.backlog = None,
         }
         if relay.wants_keys() && world.chance.permille(500) {
-            let scanned = [decider, follower][self.scans % 2];
-            relay.on_scanned_keys(&Vec::from_iter(world.servers[scanned].data.keys().cloned()));
-            self.scans += 1;
-            if self.scans.is_multiple_of(2) {
+            let position = self.scan.get_or_insert_with(|| {
+                let resumed = relay
+                    .fill_checkpoint()
+                    .and_then(|checkpoint| checkpoint.position.clone());
+                world.coverage.add("filling: resumed", u64::from(resumed.is_some()));
+                resumed.unwrap_or_default()
+            });
+            if let Some(side) = [decider, follower].get(position.finished_sides) {
+                let count = *world.chance.pick(&[2, 100]);
+                let rest = world.servers[*side].data.keys().filter(|key| **key > position.cursor);
+                let keys: Vec<Bytes> = rest.take(count).cloned().collect();
+                position.cursor = keys.get(count - 1).cloned().unwrap_or_default();
+                position.finished_sides += usize::from(keys.len() < count);
+                relay.on_scanned_keys(keys, position.clone());
+            }
+            if position.finished_sides == 2 {
                 world.coverage.mark("filling: all keys listed");
                 relay.finish_scan();
+                self.scan = None;
             }
         }
         if world.chance.permille(500) {
@@ -215,7 +227,9 @@ impl Process {
                 }
             }
         }
+        world.checkpoint = relay.fill_checkpoint().cloned();
         let counts = relay.take_counts();
+        world.coverage.add("write: replaced", counts.replaced);
         world.coverage.add("key: conflict", counts.conflicts.values().sum());
         world.coverage.add("key: copied", counts.copied);
         if let Some(end) = relay.exit_reason() {
@@ -269,7 +283,7 @@ impl Process {
             }
             (self.found[0].head, self.found[0].is_empty) = (server.head(), server.keys_of_clients().next().is_none());
             let found = [self.found[0].clone(), self.found[1].clone()];
-            self.start = StartPlan::plan(&found, world.wish, self.number, world.now).ok();
+            self.start = StartPlan::plan(&found, world.wish, world.checkpoint.as_ref(), self.number, world.now).ok();
             world.tell(0, || {
                 format!("relay {} finds {found:?}, and plans {:?}", self.number, self.start)
             });

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::{Fork, RunId};
 use cfgserver_relay::{
-    DesiredRoles, FieldExpiryStyle, FillMode, NOTE_INTERVAL_MS, ObservedSide, RelayLimits, RelaySignal, SideHistory,
-    StartPlan, StreamAnnotator,
+    DesiredRoles, FieldExpiryStyle, FillCheckpoint, FillMode, NOTE_INTERVAL_MS, ObservedSide, RelayLimits, RelaySignal,
+    SideHistory, StartPlan, StreamAnnotator,
 };
 use cfgserver_state::keepers::{Promotion, ReplicationIds};
 use cfgserver_test_support::chance::Chance;
@@ -109,6 +109,8 @@ pub(super) struct World {
     pub(super) is_linked: bool,
     pub(super) is_calm: bool,
     pub(super) wish: DesiredRoles,
+    /// What the last relay has left of its filling.
+    pub(super) checkpoint: Option<FillCheckpoint>,
     pub(super) ledger: Ledger,
     processes: Vec<Process>,
     serial: u64,
@@ -142,6 +144,7 @@ impl World {
             claimed: [0; 2],
             is_linked: true,
             is_calm: false,
+            checkpoint: None,
             ledger: Ledger::default(),
             processes: Vec::new(),
             serial: 0,
@@ -227,6 +230,24 @@ impl World {
         let (write_permille, fault_permille) = (self.chance.within(100, 500), self.chance.within(0, 50));
         let steps = self.chance.within(20, 160);
         self.take_steps(steps, write_permille, fault_permille);
+        self.end()
+    }
+
+    /// Clients write during the first filling, whose relays die again and again.
+    pub(super) fn interrupt_filling(&mut self) -> Result<(), String> {
+        let full = self.chance.index(2);
+        for command in ["SET a 5", "HSET b f 1", "SET c 7"] {
+            _ = self.server(full).run(&words(command));
+            self.server(full).commit();
+        }
+        self.begin(full);
+        self.losses = 1;
+        self.ledger.is_unordered = true;
+        for _ in 0..4 {
+            let steps = self.chance.within(40, 150);
+            self.take_steps(steps, 100, 0);
+            self.kill_relays();
+        }
         self.end()
     }
 
@@ -369,7 +390,10 @@ impl World {
         self.tell(at, || format!("FAULT {fault:?}"));
         match fault {
             Fault::Kill => self.kill_relays(),
-            Fault::SecondRelay => self.start_relay(),
+            Fault::SecondRelay => {
+                self.checkpoint = None;
+                self.start_relay();
+            }
             Fault::Cut => self.is_linked = false,
             Fault::OtherDecider => self.wish.decider = at,
             Fault::NoNoter if self.noters[at].is_none() => self.start_noter(at),

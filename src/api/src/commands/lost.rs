@@ -117,6 +117,7 @@ fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
     for (_, record) in state.history().before(Revision::MAX) {
         if let HistoryEvent::Switched(switched) = &record.what
             && let Some(lost) = &switched.lost
+            && state.reports_loss(&switched.group, lost)
             && only.is_none_or(|group| group.name == switched.group)
         {
             let group = switched.group.as_str();
@@ -128,7 +129,9 @@ fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
         .groups()
         .filter(|group| only.is_none_or(|only| only.id == group.id))
     {
-        if let Some(lost) = &group.lost {
+        if let Some(lost) = &group.lost
+            && state.reports_loss(&group.name, lost)
+        {
             let switch = group
                 .switches
                 .iter()

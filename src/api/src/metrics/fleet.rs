@@ -112,7 +112,7 @@ fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
         "cfgserver_joined_outdated_writes_total",
         MetricType::Counter,
         help,
-        |row| row.report.lost.iter().map(|lost| lost.writes).sum(),
+        |row| row.report.replaced + row.report.lost.iter().map(|lost| lost.writes).sum::<u64>(),
     );
     put(
         "cfgserver_joined_defects_total",

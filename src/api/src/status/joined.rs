@@ -70,6 +70,13 @@ fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         );
         found.push(finding(row, "joined-behind", text, "is lagging"));
     }
+    if report.sync.repeated > 0 {
+        let text = format!(
+            "the initial sync of {} has started over. Restart no keeper and move no primary until it has ended",
+            count(report.sync.repeated, "pair")
+        );
+        found.push(finding(row, "joined-sync-repeated", text, "has restarted its sync"));
+    }
     if report.held > 0 {
         let text = format!(
             "{} may differ and cannot be settled automatically: cfgserver joined {}",
@@ -112,9 +119,10 @@ fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     let (report, mut found) = (&row.report, Vec::new());
     if report.filling > 0 {
         let text = format!(
-            "initial sync in progress for {} of {}: one region is missing keys",
+            "initial sync in progress for {} of {}{}: one region is missing keys",
             report.filling,
-            count(row.pairs, "pair")
+            count(row.pairs, "pair"),
+            report.sync.describe()
         );
         found.push(finding(row, "joined-filling", text, ""));
     }

@@ -269,7 +269,7 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
     let behind = |row: &JoinedRow| match &row.report {
         _ if row.stopped() > 0 => format!("{} of {} stopped", row.stopped(), row.pairs),
         report if report.starting > 0 => "starting".to_owned(),
-        report if report.filling > 0 => "initial sync".to_owned(),
+        report if report.filling > 0 => format!("initial sync{}", report.sync.describe()),
         report if report.behind_bytes > 0 => format!(
             "{}, {}",
             format_duration(report.behind_ms),

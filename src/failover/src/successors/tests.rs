@@ -11,9 +11,9 @@ use super::*;
 fn differences(primary: &str, replica: &str, priority: u32) -> Vec<Difference> {
     let mut group = group();
     group.members.retain(|address, _| *address == ADDRESSES[0]);
-    let mut replica = member("b");
-    replica.priority = Some(priority);
-    group.members.insert(ADDRESSES[1], replica);
+    let mut record = member("b");
+    record.priority = Some(priority);
+    group.members.insert(ADDRESSES[1], record);
     let mut seen = BTreeMap::new();
     let mut setups = InstanceSetups::new();
     for (address, role, words) in [(ADDRESSES[0], "master", primary), (ADDRESSES[1], "slave", replica)] {

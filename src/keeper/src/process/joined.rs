@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | each joined group in its region | `notes` | Publishes what the stream does not show, and restores an evicted mark. |
 //! | each assigned pair | `relay` | Claims both sides (`begin`), reads both streams, and writes to both primaries. |
-//! | | `keys` | Scans all keys, for the initial sync and to compare both sides. |
+//! | | `keys` | Scans all keys to compare both sides, and for the initial sync (`fill`). |
 //! | | `account` | Collects the statistics to report. |
 //! | | `outdated` | Saves the writes that lost a conflict. |
 //! | | `stranded` | Reads the writes that only a keeper's archive has. |
@@ -13,6 +13,7 @@
 mod account;
 mod begin;
 mod check;
+mod fill;
 mod keys;
 mod notes;
 mod outdated;
@@ -184,6 +185,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment, saved: &mut Save
 /// Runs the pair's relay, and restarts it with backoff whenever it stops.
 async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair>, account: Arc<Mutex<PairStats>>) {
     let (mut gaps, mut pause) = (begin::HistoryGaps::default(), RETRY);
+    let checkpoint = Mutex::default();
     loop {
         let (pair, began_at) = (wanted.borrow_and_update().clone(), keeper.clock.now());
         let session = relay::RelaySession {
@@ -191,12 +193,14 @@ async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair
             pair: &pair,
             desired: wanted.clone(),
             account: &account,
+            checkpoint: &checkpoint,
             undelivered: Mutex::default(),
         };
         let running = async {
             keeper.check_heard()?;
+            let checkpoint = lock(&checkpoint).clone();
             // Box futures that connect, or each of a thousand idle relays would reserve their memory.
-            let begun = Box::pin(begin::start_relay(&keeper, &pair, &mut gaps)).await?;
+            let begun = Box::pin(begin::start_relay(&keeper, &pair, checkpoint.as_ref(), &mut gaps)).await?;
             session.run(begun).await
         };
         let Err(halt) = tokio::select! {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::pools::is_relay_key;
 use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency};
 
 use super::unsettled::{BigKey, Conflict, CopyStage};
@@ -144,7 +143,7 @@ impl Relay {
     /// the decider would show the follower's clients stale values.
     pub(super) fn may_ask(&self) -> bool {
         let is_caught_up = self.last_echo.is_some() && !self.has_backlog() && !self.flights.is_spilled();
-        self.may_copy && is_caught_up && self.questions.len() < QUESTIONS_MAX
+        self.may_copy && is_caught_up && self.questions.len() < QUESTIONS_MAX + self.fill.open_requests()
     }
 
     pub(super) fn ask(&mut self) {
@@ -213,6 +212,9 @@ impl Relay {
         let mut values = values.into_iter().flatten();
         let mut in_flight = BTreeMap::new();
         self.to_follower.push(BatchStep::Run(RelaySignal::Copies.command()));
+        if self.fill.has_asked(number) {
+            return self.fill_at_fence(&request.keys, values, end);
+        }
         if let Some((kind, names)) = request.members {
             self.copy_members(&request.keys[0], kind, names, values.next(), end);
             return self.flush_to_follower();
@@ -286,40 +288,6 @@ impl Relay {
             removals.timed_out > self.echoed && flying.is_some_and(|writes| writes.written > self.echoed);
         let is_recreated = has_time && removals.any > self.echoed || has_timed_out;
         !is_unclear && !is_recreated && !lacks_key && !may_return && !self.flights.is_spilled()
-    }
-
-    pub(super) fn begin_filling(&mut self) {
-        let mark = &mut self.to_follower.mark;
-        (mark.filling, self.is_scanned) = (mark.filling.max(FillMode::Yes), false);
-    }
-
-    /// Whether a running fill can accept more scanned keys. It needs all keys of the decider, and
-    /// all that the follower had when the relay started.
-    pub fn wants_keys(&self) -> bool {
-        let has_room = self.unsettled.unfilled() < QUESTIONS_MAX * self.limits.keys_per_request;
-        // Scan only after the follower's earlier writes have reached the decider: they may create keys there
-        // that the follower has lost.
-        let has_earlier = self.began_at.is_some_and(|began_at| self.echoed >= began_at);
-        let has_room = has_room && self.to_follower.has_room(self.limits.window_bytes);
-        self.filling() != FillMode::No && !self.is_scanned && has_earlier && self.may_ask() && has_room
-    }
-
-    /// Queues scanned keys for the fill, skipping the relay's own keys.
-    pub fn on_scanned_keys(&mut self, keys: &[Bytes]) {
-        let of_clients = keys.iter().filter(|key| !is_relay_key(key));
-        of_clients.for_each(|key| self.unsettled.add_unfilled(key));
-    }
-
-    /// Signals that the key scan of the fill is complete.
-    pub fn finish_scan(&mut self) {
-        self.is_scanned = true;
-    }
-
-    pub(super) fn end_filling(&mut self) {
-        if self.filling() != FillMode::No && self.is_scanned && self.unsettled.unfilled() == 0 {
-            self.to_follower.mark.filling = FillMode::No;
-            self.flush_to_follower();
-        }
     }
 
     /// Replaces the set of watched keys with `keys`, which a comparison found to differ. Skips keys

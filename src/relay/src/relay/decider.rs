@@ -256,7 +256,9 @@ impl Relay {
                 || last(&self.flights.touched) > last(&self.sent_old).max(self.first[0].applied)
         };
         let is_fresh = self.now_ms.saturating_sub(at_ms) <= 2 * DELAYED_AFTER_MS;
-        let may_return = (is_fresh || !write.keys().any(has_later)) && self.filling() == FillMode::No;
+        // Other writes may have no effect on a key that is not filled yet, and would then be in no stream.
+        let sets_value = !write.is_deletion() && write.touches.iter().all(KeyTouch::replaces_key);
+        let may_return = (is_fresh || !write.keys().any(has_later)) && (self.filling() == FillMode::No || sets_value);
         if may_return && write.split_by_arg_limit().is_some() {
             self.to_follower.push(BatchStep::Run(
                 RelaySignal::Own {
@@ -269,8 +271,11 @@ impl Relay {
             self.to_follower.push(BatchStep::Run(RelaySignal::End.command()));
             write.keys().for_each(|key| self.expect_return(key, end));
         } else {
-            self.orders
-                .push(RelayOrder::Save(RelaySide::Decider, write.args.clone()));
+            let is_replaced = write
+                .touches
+                .iter()
+                .all(|touch| self.has_follower_reset(touch, self.echoed, at_ms));
+            self.give_up(RelaySide::Decider, write.args.clone(), is_replaced);
         }
         write.keys().for_each(|key| self.unsettle(key));
     }

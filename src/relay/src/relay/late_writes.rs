@@ -3,7 +3,7 @@
 //!
 //! | the decider's newer writes | the delayed write |
 //! |---|---|
-//! | have reset what it writes | is dropped and saved |
+//! | have reset what it writes | is dropped |
 //! | build on what it resets | is applied, and they are repeated on top of it |
 //! | the same, but cannot be repeated | is dropped and saved, with the writes that build on it |
 //! | anything else | is applied |
@@ -36,6 +36,14 @@ impl Relay {
     fn has_newer(&self, key: &[u8], context: WriteContext, last: impl FnOnce(&KeyWrites) -> u64) -> bool {
         let rivals = self.rivals.get(key, context.seen);
         rivals.is_some_and(|rivals| self.is_newer(last(rivals), context))
+    }
+
+    /// Whether a newer write of the decider would have left nothing of this access on a single Redis either.
+    pub(super) fn is_replaced(&self, touch: &KeyTouch, context: WriteContext) -> bool {
+        self.rivals.get(&touch.key, context.seen).is_some_and(|rivals| {
+            let last = rivals.last_reset_of(touch);
+            last != rivals.won && self.is_newer(last, context)
+        })
     }
 
     fn fate(&self, touch: &KeyTouch, context: WriteContext) -> Fate {
@@ -87,6 +95,7 @@ impl Relay {
                 // The following writes build on the dropped one, so the winner beats them as if it had replaced the key.
                 let rivals = self.rivals.entry(&touch.key, 0);
                 rivals.replaced = rivals.value;
+                rivals.won = rivals.value;
             }
         }
         if has_late_time {

@@ -15,7 +15,7 @@ const MARK_BYTES: usize = 128;
 const WINDOW_BYTES_MIN: usize = 64 << 10;
 /// The window shrinks while batches take this much longer than the fastest one. A batch that is
 /// queued for a second is refused.
-const QUEUED_MS_MAX: u64 = 250;
+pub(super) const QUEUED_MS_MAX: u64 = 250;
 
 #[derive(Debug)]
 pub(super) struct Outbox {

@@ -10,7 +10,7 @@ use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
 
 use super::flights::{ExpiryEvidence, InFlightUnit, OutgoingItem, WriteOrigin};
 use super::sender::DELAYED_AFTER_MS;
-use super::{Relay, RelayExit, RelayOrder, RelaySide};
+use super::{Relay, RelayExit, RelaySide};
 use crate::history::SideHistory;
 use crate::mark::{BatchStamp, FillMode, RelayMark};
 use crate::signal::RelaySignal;
@@ -193,8 +193,10 @@ impl Relay {
         } else {
             flight.items.retain_mut(|item| self.keep_unbeaten(item, &mut beaten));
         }
+        // The last relay's fill may have copied a key over this write, and it names no key that it takes for quiet.
+        let may_be_hidden = self.fill.is_resumed && self.began_at.is_none();
         for item in &flight.items {
-            self.judge(item, was_sent);
+            self.judge(item, was_sent || may_be_hidden);
         }
         let linked = flight.writes().filter(|write| write.reach == WriteDependency::Linked);
         let linked = Vec::from_iter(linked.flat_map(WriteCommand::keys).cloned());
@@ -228,6 +230,7 @@ impl Relay {
                 }
                 self.judged = applied;
                 self.unsettled.confirm(applied);
+                self.fill.confirm(stamp.batch, now_ms);
             }
             Some(_) if self.began_at.is_some() => self.end = Some(RelayExit::Replaced),
             _ => {}
@@ -307,6 +310,14 @@ impl Relay {
         self.histories[usize::from(side == RelaySide::Follower)].last_fork()
     }
 
+    /// Whether a write of the follower after offset `since`, and after the time `at_ms`, has replaced what `touch` names.
+    pub(super) fn has_follower_reset(&self, touch: &KeyTouch, since: u64, at_ms: u64) -> bool {
+        self.flights.touched.get(&touch.key, since).is_some_and(|writes| {
+            let last = writes.last_reset_of(touch);
+            last > since && self.follower_times.latest_ms(last).unwrap_or(self.now_ms) > at_ms
+        })
+    }
+
     /// Drops the parts of a write replayed by the relay for which a client has just made a newer
     /// write. Returns whether any part remains.
     fn keep_unbeaten(&mut self, item: &mut OutgoingItem, so_far: &mut Beaten) -> bool {
@@ -337,6 +348,10 @@ impl Relay {
         }
         let beaten = write.filter(is_beaten).unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_beaten(touch));
+        let is_replaced = beaten
+            .touches
+            .iter()
+            .all(|touch| self.has_follower_reset(touch, older, at_ms));
         so_far.has_any = true;
         so_far.resets.extend(
             beaten
@@ -346,7 +361,7 @@ impl Relay {
                 .map(|touch| touch.key.clone()),
         );
         beaten.keys().for_each(|key| self.unsettle(key));
-        self.orders.push(RelayOrder::Save(side, beaten.args));
+        self.give_up(side, beaten.args, is_replaced);
         rest.map(|rest| *write = rest).is_some()
     }
 

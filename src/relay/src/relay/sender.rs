@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand};
 
@@ -159,12 +160,12 @@ impl Relay {
         (is_of_earlier_time || self.now_ms.saturating_sub(at_ms) > DELAYED_AFTER_MS).then_some(at_ms)
     }
 
-    /// Drops and saves the parts of a write that `is_lost` selects, or all of a write that cannot be
+    /// Gives up the parts of a write that `is_lost` selects, or all of a write that cannot be
     /// split. Returns the rest.
     pub(super) fn without(
         &mut self,
         write: &WriteCommand,
-        WriteContext { origin, end, .. }: WriteContext,
+        context: WriteContext,
         is_lost: impl Fn(&Self, &KeyTouch) -> bool,
     ) -> Option<WriteCommand> {
         if !write.touches.iter().any(|touch| is_lost(self, touch)) {
@@ -174,9 +175,21 @@ impl Relay {
             .filter(|touch| is_lost(self, touch))
             .unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_lost(self, touch));
-        lost.keys().for_each(|key| self.drop_write(key, end));
-        self.orders.push(RelayOrder::Save(origin.side(), lost.args));
+        lost.keys().for_each(|key| self.drop_write(key, context.end));
+        let is_missed = |touch: &KeyTouch| !self.is_replaced(touch, context);
+        let is_replaced = !lost.touches.iter().any(is_missed);
+        let missed = lost.filter(is_missed).unwrap_or(lost);
+        self.give_up(context.origin.side(), missed.args, is_replaced);
         rest
+    }
+
+    /// Saves a dropped write of `side`. One that a later write has replaced is only counted: replaying it would restore an old value.
+    pub(super) fn give_up(&mut self, side: RelaySide, words: Vec<Bytes>, is_replaced: bool) {
+        if is_replaced {
+            self.counts.replaced += 1;
+        } else {
+            self.orders.push(RelayOrder::Save(side, words));
+        }
     }
 
     /// Whether a write increments a counter whose window has ended: it has since expired on the
@@ -368,7 +381,7 @@ mod tests {
             flush: u64::from(flushes),
             ..DesiredRoles::default()
         };
-        let start = StartPlan::plan(&[side.clone(), side], roles, 1, 0).unwrap();
+        let start = StartPlan::plan(&[side.clone(), side], roles, None, 1, 0).unwrap();
         let first_mark = StreamUnit {
             end: 200,
             items: vec![StreamItem::Mark(Box::new(start.marks[1].clone()))],

@@ -99,10 +99,13 @@ pub(super) struct UnsettledKeys {
 }
 
 impl UnsettledKeys {
-    pub(super) fn new(names: Vec<Bytes>) -> Self {
+    pub(super) fn new(names: Vec<Bytes>, are_of_fill: bool) -> Self {
         let mut unsettled = Self::default();
         names.iter().for_each(|name| _ = unsettled.add(name));
         unsettled.news.clear();
+        if are_of_fill {
+            unsettled.unfilled.extend(names);
+        }
         unsettled
     }
 
@@ -393,7 +396,7 @@ mod tests {
 
     #[test]
     fn an_order_outlasts_questions_that_are_open_and_copies_that_are_spoiled_but_not_for_ever() {
-        let mut unsettled = UnsettledKeys::new(vec![KEY]);
+        let mut unsettled = UnsettledKeys::new(vec![KEY], false);
         find_big(&mut unsettled);
         assert_eq!(unsettled.ask_big(2), None, "nobody has ordered it");
         unsettled.requeue(&KEY);
@@ -410,7 +413,7 @@ mod tests {
 
     #[test]
     fn an_order_holds_for_a_key_that_is_found_big_later_and_ends_when_it_is_settled() {
-        let mut unsettled = UnsettledKeys::new(vec![KEY]);
+        let mut unsettled = UnsettledKeys::new(vec![KEY], false);
         unsettled.order_big();
         find_big(&mut unsettled);
         assert_eq!(unsettled.ask_big(2), Some(KEY));

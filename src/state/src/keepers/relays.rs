@@ -148,6 +148,8 @@ pub struct JoinedReport {
     /// other region still decides.
     pub filling: u64,
     pub turned: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub sync: SyncProgress,
     /// By server, why its relay fails or forwards in only one direction.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub faults: BTreeMap<String, String>,
@@ -201,9 +203,35 @@ pub struct JoinedReport {
     /// Number of writes that were not forwarded, by command name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unfit: BTreeMap<String, u64>,
-    /// Writes that lost against newer ones, by the group that accepted them.
+    /// Number of delayed writes that a later write has replaced.
+    #[serde(skip_serializing_if = "is_default")]
+    pub replaced: u64,
+    /// Writes that are lost, by the group that accepted them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<SupersededWrites>,
+}
+
+/// The progress of the running initial syncs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct SyncProgress {
+    /// The keys that are done, of about `total`. A key that both regions had counts twice.
+    pub keys: u64,
+    pub total: u64,
+    pub left_ms: DurationMs,
+    /// Number of pairs whose sync has started over.
+    pub repeated: u64,
+}
+
+impl SyncProgress {
+    /// Returns the progress as a suffix of "initial sync"; empty until it is known.
+    pub fn describe(&self) -> String {
+        let Some(percent) = self.keys.saturating_mul(100).checked_div(self.total) else {
+            return String::new();
+        };
+        let left = cfgserver_model::text::format_duration(self.left_ms.max(1_000));
+        format!(", {} % done, about {left} left", percent.min(99))
+    }
 }
 
 /// A sample key in a report, with a description of what happened to it.
@@ -297,6 +325,10 @@ impl JoinedReport {
             (&mut self.failing, other.failing),
             (&mut self.filling, other.filling),
             (&mut self.turned, other.turned),
+            (&mut self.sync.keys, other.sync.keys),
+            (&mut self.sync.total, other.sync.total),
+            (&mut self.sync.repeated, other.sync.repeated),
+            (&mut self.replaced, other.replaced),
             (&mut self.behind_bytes, other.behind_bytes),
             (&mut self.writes, other.writes),
             (&mut self.copies, other.copies),
@@ -308,6 +340,7 @@ impl JoinedReport {
         ] {
             *sum += more;
         }
+        self.sync.left_ms = self.sync.left_ms.max(other.sync.left_ms);
         self.behind_ms = self.behind_ms.max(other.behind_ms);
         self.no_copies = self.no_copies.take().or_else(|| other.no_copies.clone());
         self.wrong_clock = self.wrong_clock.max(other.wrong_clock);

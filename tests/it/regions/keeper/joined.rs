@@ -143,12 +143,39 @@ fn change_region(lab: &Lab, server: &Path) {
         keys.map(|key| regions.get(NJ, key)),
         ["new", "new", "2", "open", "open", "", "new"]
     );
-    wait_until("the writes that have lost are listed", SOON, || {
-        regions.run(&["lost", "carts-nj-s1"]).1.contains("2 writes")
+    wait_until("the replaced writes are counted", SOON, || {
+        regions.row()["replaced"].as_u64() >= Some(2)
     });
-    let file = regions.row()["lost"][0]["file"].as_str().unwrap().to_owned();
-    let saved = std::fs::read_to_string(file).unwrap();
-    assert!(saved.contains("cart:2\r\n$3\r\nold"), "{saved}");
+    regions.expect(&["lost"], 0, "No lost writes");
+}
+
+#[test]
+fn an_initial_sync_resumes_after_a_broken_connection_and_is_reported_if_it_starts_over() {
+    const KEYS: usize = 40_000;
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::start(&lab, Path::new("redis-server"), 1);
+    regions.fill(BJ, "old:", KEYS);
+    // Room for a part of the keys. The refusal restarts the relay every few seconds.
+    let used: u64 = regions.primary(NJ).info("used_memory").parse().unwrap();
+    regions.call(NJ, &["CONFIG", "SET", "maxmemory", &(used + 3_500_000).to_string()]);
+    regions.run(&["apply", "--yes", "--no-wait", &regions.save(&regions.file(true))]);
+    let shows = |regions: &Regions, text: &str| regions.run(&["status"]).1.contains(text);
+    wait_until("the progress is shown", FAILOVER, || shows(&regions, "% done"));
+    regions.call(BJ, &["CLIENT", "KILL", "TYPE", "normal"]);
+    let log = regions.keepers[NJ].folder.join("log");
+    let logged = |text: &str| std::fs::read_to_string(&log).unwrap().matches(text).count();
+    wait_until("it resumes", FAILOVER, || logged("resuming initial sync") > 0);
+    assert_eq!(logged("starting initial sync"), 1);
+    assert!(!shows(&regions, "started over"));
+
+    regions.keepers[NJ].kill();
+    regions.keepers[NJ].restart();
+    wait_until("the second start is a problem", FAILOVER, || {
+        shows(&regions, "started over")
+    });
+    regions.call(NJ, &["CONFIG", "SET", "maxmemory", "0"]);
+    wait_until("it ends", FAILOVER, || logged("initial sync complete") > 0);
+    assert_eq!(regions.call(NJ, &["KEYS", "old:*"]).items().len(), KEYS);
 }
 
 #[test]

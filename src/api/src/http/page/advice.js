@@ -121,6 +121,7 @@ const ADVICE = {
   'many-requests': [['Its load:', 'Their load:'], ['status', NAME], ['status', 'pools']],
   'joined-undecided': ['Inspect both sides, then choose one:', ['joined', NAME]],
   'joined-stopped': ['Why:', ['joined', NAME]],
+  'joined-sync-repeated': [details('Restart no keeper and move no primary until the sync has ended'), ['joined']],
   'joined-behind': ['Replication lag:', ['joined', NAME]],
   'joined-clock': ['Fix the clock. Conflicts so far:', ['joined', NAME]],
   'joined-unsettled': ['Which keys:', ['joined', NAME]],

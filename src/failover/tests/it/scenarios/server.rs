@@ -377,6 +377,7 @@ impl Server {
             } else {
                 AofState::Off
             },
+            aof_bytes: 0,
             evicted_keys: self.evicted_keys,
             clients: 1,
             uptime_s: (now - self.started_at) / 1_000,

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{Address, DAY_MS, DurationMs, Instant, Timestamp};
-use cfgserver_relay::{FillMode, Relay, RelayCounters, RelaySide};
+use cfgserver_relay::{FillCheckpoint, FillMode, Relay, RelayCounters, RelaySide};
 use cfgserver_state::keepers::{
-    EXAMPLES_MAX, JOINED_CLOCK_SKEW_MS_MAX, JoinedReport, KeyExample, RelayPair, SupersededWrites, add_counts,
-    add_examples,
+    EXAMPLES_MAX, JOINED_CLOCK_SKEW_MS_MAX, JoinedReport, KeyExample, RelayPair, SupersededWrites, SyncProgress,
+    add_counts, add_examples,
 };
 use tracing::warn;
 
@@ -57,6 +57,18 @@ fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample 
     }
 }
 
+fn progress(checkpoint: &FillCheckpoint, now: Timestamp) -> SyncProgress {
+    let position = checkpoint.position.clone().unwrap_or_default();
+    let total = position.listed.max(position.sizes.iter().sum());
+    let spent_ms = now.0.saturating_sub(checkpoint.began_ms);
+    SyncProgress {
+        keys: position.listed,
+        total,
+        left_ms: spent_ms.saturating_mul(total - position.listed) / position.listed.max(1),
+        repeated: u64::from(checkpoint.is_repeated),
+    }
+}
+
 impl PairStats {
     pub(super) fn new(now: Instant) -> Self {
         Self {
@@ -84,6 +96,7 @@ impl PairStats {
         let counted = &mut self.counted;
         counted.writes += counts.forwarded.iter().sum::<u64>();
         counted.copies += counts.copied;
+        counted.replaced += counts.replaced;
         counted.conflicts_today += counts.conflicts.values().sum::<u64>();
         add_counts(&mut counted.conflicts, &counts.conflicts);
         for what in counts
@@ -116,7 +129,14 @@ impl PairStats {
     }
 
     /// Records the current status of the running relay.
-    pub(super) fn record_running(&mut self, relay: &Relay, decider: usize, server: &str, no_copies: Option<&str>) {
+    pub(super) fn record_running(
+        &mut self,
+        relay: &Relay,
+        decider: usize,
+        server: &str,
+        no_copies: Option<&str>,
+        now: Timestamp,
+    ) {
         let unsettled = relay.unsettled_keys() as u64;
         let big = relay.big_keys().take(EXAMPLES_MAX).map(|big| {
             let size = if big.elements > 1 {
@@ -136,6 +156,10 @@ impl PairStats {
             running: 1,
             epoch: relay.epoch(),
             filling: u64::from(relay.filling() != FillMode::No),
+            sync: relay
+                .fill_checkpoint()
+                .map(|checkpoint| progress(checkpoint, now))
+                .unwrap_or_default(),
             behind_ms: relay.lag_ms(),
             behind_bytes: relay.lag_bytes(),
             unsettled,

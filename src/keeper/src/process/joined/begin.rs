@@ -10,8 +10,8 @@ use cfgserver_model::replies::{keys_per_database, parse_info};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_relay::{
-    APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillMode, LOOKUP_SCRIPT, MEMBERS_SCRIPT,
-    ObservedSide, RelayMark, RelaySide, SideHistory, StartPlan, WritesAfterFork,
+    APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillCheckpoint, FillMode, LOOKUP_SCRIPT,
+    MEMBERS_SCRIPT, ObservedSide, RelayMark, RelaySide, SideHistory, StartPlan, WritesAfterFork,
 };
 use cfgserver_state::keepers::{PairSide, RelayPair, ReplicationIds, SupersededWrites};
 use tracing::{info, warn};
@@ -64,7 +64,8 @@ pub(super) struct ClaimedSide {
     pub(super) scripts: Vec<Bytes>,
     /// The primary's clock in Unix milliseconds, and the local instant of that reading.
     pub(super) time: (u64, Instant),
-    pub(super) was_empty: bool,
+    /// About how many keys it had. 0 only if none was of a client.
+    pub(super) keys: u64,
     pub(super) release: ServerRelease,
 }
 
@@ -95,6 +96,7 @@ struct ClaimResult {
 pub(super) async fn start_relay(
     keeper: &Keeper,
     pair: &RelayPair,
+    checkpoint: Option<&FillCheckpoint>,
     gaps: &mut HistoryGaps,
 ) -> Result<StartedRelay, RelayStopReason> {
     // Claim nothing while this relay cannot run: a claim is a write, and stops the previous relay.
@@ -157,11 +159,13 @@ pub(super) async fn start_relay(
             seen[side].found.stream_start = find_stream_start(keeper, &pair.sides[side], &own.found).await?;
         }
     }
-    let (start, [feed, other_feed]) = open_streams(keeper, pair, wish, &mut seen, number, gaps).await?;
+    let (start, [feed, other_feed]) = open_streams(keeper, pair, wish, checkpoint, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
-    let names = match start.marks[follower].filling {
-        FillMode::No if seen[follower].found.has_unsettled_keys => names(&mut primaries[follower]).await?,
-        _ => Vec::new(),
+    let begins_fill = start.marks[follower].filling != FillMode::No && !start.resumes_fill;
+    let names = if seen[follower].found.has_unsettled_keys && !begins_fill {
+        names(&mut primaries[follower]).await?
+    } else {
+        Vec::new()
     };
     let (mut stranded, mut unknown) = (Vec::new(), Vec::new());
     for ((side, losses), history) in pair.sides.iter().zip(&start.losses).zip(&start.histories) {
@@ -186,10 +190,12 @@ pub(super) async fn start_relay(
     let mut times = [(0, Instant::default()); 2];
     for side in [decider, follower] {
         let (primary, mark) = (&mut primaries[side], &start.marks[side]);
-        let forgets = match mark.is_decider || mark.filling != FillMode::No {
-            _ if start.flushes => "all",
-            true => "names",
-            false => "",
+        let forgets = if start.flushes {
+            "all"
+        } else if mark.is_decider || begins_fill {
+            "names"
+        } else {
+            ""
         };
         let behind = if seen[side].has_mark { arg(claim) } else { Bytes::new() };
         let first = claim_request(primary, [behind, mark.text(), arg(forgets)]);
@@ -209,6 +215,9 @@ pub(super) async fn start_relay(
             warn!(target: "cfgserver::keeper", joined, server, decides, "both regions were flushed on request")
         }
         FillMode::No => info!(target: "cfgserver::keeper", joined, server, decides, "relay running"),
+        _ if start.resumes_fill => {
+            info!(target: "cfgserver::keeper", joined, server, decides, "relay running, resuming initial sync")
+        }
         _ => {
             warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay running, starting initial sync")
         }
@@ -230,7 +239,11 @@ pub(super) async fn start_relay(
         scripts,
         id: seen[side].found.history.id.clone(),
         time: times[side],
-        was_empty: seen[side].found.is_empty && !start.flushes,
+        keys: if seen[side].found.is_empty {
+            u64::from(start.flushes)
+        } else {
+            seen[side].info.keys.max(1)
+        },
         release: seen[side].info.release.clone(),
     };
     let [one, other] = primaries;
@@ -385,14 +398,15 @@ async fn open_streams(
     keeper: &Keeper,
     pair: &RelayPair,
     wish: DesiredRoles,
+    checkpoint: Option<&FillCheckpoint>,
     seen: &mut [ClaimResult; 2],
     number: u64,
     gaps: &mut HistoryGaps,
 ) -> Result<(StartPlan, [KeeperStream; 2]), RelayStopReason> {
     loop {
         let found = seen.each_ref().map(|seen| seen.found.clone());
-        let start =
-            StartPlan::plan(&found, wish, number, keeper.clock.wall().0).map_err(|_| RelayStopReason::Undecided)?;
+        let start = StartPlan::plan(&found, wish, checkpoint, number, keeper.clock.wall().0)
+            .map_err(|_| RelayStopReason::Undecided)?;
         let open = |side: usize| {
             KeeperStream::open(
                 &pair.sides[side],

@@ -1,4 +1,4 @@
-//! Scans all keys of a pair, for the follower's initial sync and for the periodic comparison of
+//! Scans all keys of a pair, for the periodic comparison of
 //! both sides, and the members of big keys that may differ.
 
 use std::convert::Infallible;
@@ -11,21 +11,17 @@ use cfgserver_model::pools::is_relay_key;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::writes::MemberType;
-use cfgserver_relay::{DIGEST_SCRIPT, FillMode, KeyDump, MEMBER_TYPES, Relay, script_with_limits};
-use tracing::{error, info};
+use cfgserver_relay::{DIGEST_SCRIPT, FillMode, MEMBER_TYPES, Relay, script_with_limits};
+use tracing::error;
 
 use super::RelayStopReason;
-use super::outdated::save;
 use super::primary::{BULK_REPLY_TIMEOUT, FIRST_CURSOR, PrimaryConnection, arg, bulks};
 use super::relay::{RelaySession, SharedRelay};
 
-/// SCAN page size for the initial sync. A page costs a round trip, and blocks the instance for
-/// about a microsecond per key.
-const FILL_KEYS: usize = 4_000;
 /// SCAN page size for the background comparison.
-const COMPARED_KEYS: usize = 100;
+pub(super) const COMPARED_KEYS: usize = 100;
 /// SCAN page size for a comparison that an operator is waiting for.
-const HURRIED_KEYS: usize = 1_000;
+pub(super) const HURRIED_KEYS: usize = 1_000;
 /// Time budget per compared key: all relays of a keeper together compare a thousand keys per
 /// second.
 const KEY_MS: DurationMs = 1;
@@ -37,11 +33,9 @@ const FIRST_COMPARE_DELAY_MS: DurationMs = 10_000;
 /// Number of differing keys that are rechecked together.
 const SUSPECTS_MAX: usize = 1_000;
 /// Wait before rechecking differing keys. Longer than any write takes while the relay keeps up.
-const SETTLE: Duration = Duration::from_millis(1_200);
-/// How long a write takes to reach the other side, beyond the relay's lag.
-const ARRIVAL_MS: DurationMs = 200;
+pub(super) const SETTLE: Duration = Duration::from_millis(1_200);
 /// Prefix of a digest that says nothing about the value.
-const OPAQUE: &[u8] = b"?";
+pub(super) const OPAQUE: &[u8] = b"?";
 /// Prefix of a digest that covers only the size of a big key.
 const SIZE_ONLY: &[u8] = b"#";
 /// Page size for the members of a big key.
@@ -56,14 +50,14 @@ pub(super) struct KeyScanner<'a> {
     pub(super) shared: &'a SharedRelay,
     /// Index of the decider in the pair.
     pub(super) decider_index: usize,
-    /// Whether the follower had keys when the relay started.
-    pub(super) has_own_keys: bool,
-    /// Whether clients have written all of those since it restarted without data.
+    /// The number of keys on the decider and on the follower when the relay started.
+    pub(super) sizes: [u64; 2],
+    /// Whether clients have written all keys of the follower since it restarted without data.
     pub(super) has_only_new_keys: bool,
 }
 
 /// Connections to the decider and to the follower.
-type PrimaryPair = [PrimaryConnection; 2];
+pub(super) type PrimaryPair = [PrimaryConnection; 2];
 
 impl KeyScanner<'_> {
     pub(super) async fn run(&self) -> Result<Infallible, RelayStopReason> {
@@ -134,7 +128,7 @@ impl KeyScanner<'_> {
         Ok(true)
     }
 
-    async fn until(&self, holds: impl Fn(&Relay) -> bool) {
+    pub(super) async fn until(&self, holds: impl Fn(&Relay) -> bool) {
         let mut pause = POLL_INTERVAL;
         while !holds(&lock(&self.shared.relay)) {
             tokio::time::sleep(pause).await;
@@ -142,7 +136,7 @@ impl KeyScanner<'_> {
         }
     }
 
-    async fn connect(&self) -> Result<PrimaryPair, RelayStopReason> {
+    pub(super) async fn connect(&self) -> Result<PrimaryPair, RelayStopReason> {
         let connect = async |side| {
             let mut primary =
                 PrimaryConnection::connect(self.session.pair, side, &self.session.keeper.config.tls).await?;
@@ -154,111 +148,6 @@ impl KeyScanner<'_> {
             Ok::<_, RelayStopReason>(primary)
         };
         Ok(tokio::try_join!(connect(self.decider_index), connect(1 - self.decider_index))?.into())
-    }
-
-    async fn fill(&self) -> Result<(), RelayStopReason> {
-        self.until(Relay::wants_keys).await;
-        let (mut both, began_at) = (self.connect().await?, self.session.keeper.clock.now());
-        let (is_saving, mut listed) = (lock(&self.shared.relay).filling() == FillMode::Saving, 0);
-        if self.has_own_keys && self.has_only_new_keys {
-            self.keep_new_keys(&mut both).await?;
-        }
-        for side in 0..1 + usize::from(self.has_own_keys) {
-            let mut cursor = Some(arg(FIRST_CURSOR));
-            while let Some(from) = cursor {
-                let (keys, next) = both[side].scan(&[arg("SCAN")], &from, FILL_KEYS).await?;
-                if is_saving {
-                    // In the follower's pass, skip keys that the decider has: the first pass has just copied them.
-                    self.save_differing(&mut both, &keys, side == 1).await?;
-                }
-                self.until(Relay::wants_keys).await;
-                lock(&self.shared.relay).on_scanned_keys(&keys);
-                self.shared.wakeup.notify_one();
-                (cursor, listed) = (next, listed + keys.len());
-            }
-        }
-        lock(&self.shared.relay).finish_scan();
-        self.shared.wakeup.notify_one();
-        self.until(|relay| relay.filling() == FillMode::No).await;
-        let big_left_out = lock(&self.shared.relay).big_count();
-        let (pair, ms) = (self.session.pair, self.session.keeper.clock.now().since(began_at));
-        info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = listed, big_left_out, ms, "initial sync complete");
-        Ok(())
-    }
-
-    /// Sends the follower's new writes to the decider before the initial sync would overwrite them:
-    /// keys that the decider lacks, and strings. A counter or a collection that the decider has was
-    /// begun again from nothing, and is only saved.
-    async fn keep_new_keys(&self, both: &mut PrimaryPair) -> Result<(), RelayStopReason> {
-        let mut cursor = Some(arg(FIRST_CURSOR));
-        while let Some(from) = cursor {
-            let (keys, next) = both[1].scan(&[arg("SCAN")], &from, HURRIED_KEYS).await?;
-            let mut new = by_digests(both, &keys, |[own, other]| own.is_empty() && !other.is_empty()).await?;
-            let is_replaced = |[own, other]: [&Bytes; 2]| own != other && !own.is_empty() && !other.starts_with(OPAQUE);
-            let replaced = by_digests(both, &keys, is_replaced).await?;
-            let starts = Vec::from_iter(
-                replaced
-                    .iter()
-                    .map(|key| vec![arg("GETRANGE"), key.clone(), arg(0), arg(20)]),
-            );
-            let replies = both[1].link.call(&starts, BULK_REPLY_TIMEOUT).await;
-            let is_whole_value = |reply: &Reply| match reply {
-                Reply::Bulk(start) => String::from_utf8_lossy(start).parse::<f64>().is_err(),
-                _ => false,
-            };
-            let replies = replies.map_err(RelayStopReason::of(both[1].address))?;
-            new.extend(
-                replaced
-                    .into_iter()
-                    .zip(replies)
-                    .filter(|(_, reply)| is_whole_value(reply))
-                    .map(|(key, _)| key),
-            );
-            self.until(Relay::wants_keys).await;
-            lock(&self.shared.relay).send_back(&new);
-            self.shared.wakeup.notify_one();
-            cursor = next;
-        }
-        Ok(())
-    }
-
-    /// Saves the follower's values that the initial sync is about to overwrite.
-    async fn save_differing(
-        &self,
-        both: &mut PrimaryPair,
-        keys: &[Bytes],
-        is_for_absent: bool,
-    ) -> Result<(), RelayStopReason> {
-        let mut overwritten = Overwritten { both, is_for_absent };
-        let lag_ms = lock(&self.shared.relay).lag_ms();
-        let arrival = Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE);
-        for keys in differing_twice(&mut overwritten, keys, arrival)
-            .await?
-            .chunks(HURRIED_KEYS)
-        {
-            let mut commands = Vec::new();
-            for keys in keys.chunks(COMPARED_KEYS) {
-                let requests = keys
-                    .iter()
-                    .flat_map(|key| ["DUMP", "PEXPIRETIME"].map(|name| vec![arg(name), key.clone()]));
-                let replies = both[1].call(&Vec::from_iter(requests), BULK_REPLY_TIMEOUT).await?;
-                commands.extend(keys.iter().zip(replies.chunks(2)).filter_map(|(key, replies)| {
-                    match replies {
-                        [Reply::Bulk(dump), Reply::Integer(at)] => KeyDump::Dump {
-                            dump: dump.clone(),
-                            expires_ms: (*at).max(0).unsigned_abs(),
-                        }
-                        .command(key),
-                        _ => None,
-                    }
-                }));
-            }
-            let RelaySession {
-                keeper, pair, account, ..
-            } = self.session;
-            save(keeper, &pair.sides[1 - self.decider_index].group, commands, account).await;
-        }
-        Ok(())
     }
 
     /// Compares all keys, and returns the number of those whose values could not be compared.
@@ -352,51 +241,9 @@ impl KeyScanner<'_> {
     }
 }
 
-/// A comparison of the two sides.
-trait Comparison {
-    /// Returns the keys that differ now.
-    async fn differing(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason>;
-}
-
-/// Finds the follower's values that an initial sync would overwrite.
-struct Overwritten<'a> {
-    both: &'a mut PrimaryPair,
-    /// Only keys that the decider lacks count.
-    is_for_absent: bool,
-}
-
-impl Comparison for Overwritten<'_> {
-    async fn differing(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
-        let is_replaced = |[own, others]: [&Bytes; 2]| {
-            let may_differ = own != others || others.starts_with(OPAQUE);
-            may_differ && !others.is_empty() && (own.is_empty() || !self.is_for_absent)
-        };
-        by_digests(self.both, keys, is_replaced).await
-    }
-}
-
-/// Returns the keys that differ now, and again after `arrival`. A key also differs while a write to it is on its way.
-async fn differing_twice(
-    comparison: &mut impl Comparison,
-    keys: &[Bytes],
-    arrival: Duration,
-) -> Result<Vec<Bytes>, RelayStopReason> {
-    let (mut suspects, mut differing) = (Vec::new(), Vec::new());
-    for keys in keys.chunks(HURRIED_KEYS) {
-        suspects.extend(comparison.differing(keys).await?);
-    }
-    if !suspects.is_empty() {
-        tokio::time::sleep(arrival).await;
-    }
-    for keys in suspects.chunks(HURRIED_KEYS) {
-        differing.extend(comparison.differing(keys).await?);
-    }
-    Ok(differing)
-}
-
 /// Returns the keys for which `counts` accepts the digests from the decider and the follower. An
 /// absent key has an empty digest.
-async fn by_digests(
+pub(super) async fn by_digests(
     both: &mut PrimaryPair,
     keys: &[Bytes],
     mut counts: impl FnMut([&Bytes; 2]) -> bool,
@@ -413,42 +260,25 @@ async fn by_digests(
 
 async fn digests(primary: &mut PrimaryConnection, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
     let first = script_with_limits(DIGEST_SCRIPT);
-    let mut all = Vec::new();
+    let mut parts: Vec<(&[Bytes], Vec<Bytes>)> = keys.chunks(HURRIED_KEYS).map(|keys| (keys, Vec::new())).collect();
     // The script returns early when it has done too much work, so repeat it for the remaining keys.
-    while all.len() < keys.len() {
-        match primary
-            .query([&first, &keys[all.len()..]].concat(), BULK_REPLY_TIMEOUT)
-            .await?
-        {
-            Reply::Array(digests) if !digests.is_empty() => all.extend(bulks(&digests)),
-            _ => return Err(primary.unexpected_reply()),
+    loop {
+        let open: Vec<_> = parts
+            .iter_mut()
+            .filter(|(keys, found)| found.len() < keys.len())
+            .collect();
+        if open.is_empty() {
+            return Ok(parts.into_iter().flat_map(|(_, found)| found).collect());
         }
-    }
-    Ok(all)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// One key differs for good, and one only in the first comparison.
-    struct WriteInFlight {
-        has_arrived: bool,
-    }
-
-    impl Comparison for WriteInFlight {
-        async fn differing(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
-            let has_arrived = std::mem::replace(&mut self.has_arrived, true);
-            let differs = |key: &&Bytes| *key == "overwritten" || *key == "in flight" && !has_arrived;
-            Ok(keys.iter().filter(differs).cloned().collect())
+        let requests: Vec<_> = open
+            .iter()
+            .map(|(keys, found)| [&first, &keys[found.len()..]].concat())
+            .collect();
+        for ((_, found), reply) in open.into_iter().zip(primary.call(&requests, BULK_REPLY_TIMEOUT).await?) {
+            match reply {
+                Reply::Array(digests) if !digests.is_empty() => found.extend(bulks(&digests)),
+                _ => return Err(primary.unexpected_reply()),
+            }
         }
-    }
-
-    #[tokio::test]
-    async fn a_key_that_differs_only_until_its_write_arrives_is_not_saved() {
-        let mut sides = WriteInFlight { has_arrived: false };
-        let keys = ["equal", "in flight", "overwritten"].map(Bytes::from);
-        let differing = differing_twice(&mut sides, &keys, Duration::ZERO).await;
-        assert_eq!(differing.ok(), Some(vec![Bytes::from("overwritten")]));
     }
 }

@@ -12,8 +12,8 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, Instant};
 use cfgserver_relay::{
-    BIG_BYTES, BIG_ELEMENTS, Batch, CopyRequest, ExpiryLookup, KeyDump, KeyExpiry, MEMBER_TYPES, MemberValue, Relay,
-    RelayExit, RelayLimits, RelayOrder, RelaySide, RelaySignal,
+    BIG_BYTES, BIG_ELEMENTS, Batch, CopyRequest, ExpiryLookup, FillCheckpoint, KeyDump, KeyExpiry, MEMBER_TYPES,
+    MemberValue, Relay, RelayExit, RelayLimits, RelayOrder, RelaySide, RelaySignal,
 };
 use cfgserver_state::keepers::{RelayPair, SupersededWrites};
 use futures_util::FutureExt as _;
@@ -57,6 +57,8 @@ pub(super) struct RelaySession<'a> {
     /// The pair's current assignment.
     pub(super) desired: watch::Receiver<RelayPair>,
     pub(super) account: &'a Mutex<PairStats>,
+    /// The progress of the initial sync, for the next run.
+    pub(super) checkpoint: &'a Mutex<Option<FillCheckpoint>>,
     /// The files of stranded writes that are being delivered.
     pub(super) undelivered: Mutex<Vec<SupersededWrites>>,
 }
@@ -345,7 +347,7 @@ impl RelaySession<'_> {
             session: self,
             shared: &shared,
             decider_index: place,
-            has_own_keys: !follower.claimed.was_empty,
+            sizes: [decider.claimed.keys, follower.claimed.keys],
             has_only_new_keys,
         };
         let pump = RelayLoop {
@@ -364,6 +366,13 @@ impl RelaySession<'_> {
             ended = keys.run() => ended,
             ended = keys.scan_big_keys() => ended,
         }
+    }
+}
+
+impl Drop for RelayLoop<'_> {
+    fn drop(&mut self) {
+        let checkpoint = lock(&self.shared.relay).fill_checkpoint().cloned();
+        *lock(self.session.checkpoint) = checkpoint;
     }
 }
 
@@ -559,7 +568,13 @@ impl RelayLoop<'_> {
         let mut account = lock(account);
         account.forward_big_key_request(big, &mut self.big, &mut relay);
         account.add_counters(&relay.take_counts(), &pair.server, regions, keeper.clock.wall());
-        account.record_running(&relay, self.place, &pair.server, self.no_copies.as_deref());
+        account.record_running(
+            &relay,
+            self.place,
+            &pair.server,
+            self.no_copies.as_deref(),
+            keeper.clock.wall(),
+        );
         let clocks = [&self.decider.claimed, &self.follower.claimed].map(|side| {
             let shown_ms = side.time.0 + now.since(side.time.1);
             (shown_ms.abs_diff(keeper.clock.wall().0), side.primary.address)

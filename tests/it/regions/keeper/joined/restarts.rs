@@ -316,9 +316,8 @@ fn a_stranded_write_that_loses_to_a_newer_one_is_saved_under_its_own_group() {
     }
 }
 
-/// The client that wrote the newer value could not read the older one, so a read-modify-write has lost it, as in any conflict.
 #[test]
-fn a_write_that_is_sent_back_after_its_key_was_written_again_is_saved() {
+fn a_write_that_is_sent_back_after_its_key_was_written_again_is_only_counted() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
     regions.wait_running();
@@ -333,16 +332,13 @@ fn a_write_that_is_sent_back_after_its_key_was_written_again_is_saved() {
         regions.call(BJ, &["SET", "cart", "a film"]).is_ok()
     });
     regions.mend();
-    let file = wait_for("it is listed", FAILOVER, || {
-        regions.row()["lost"][0]["file"].as_str().map(str::to_owned)
-    });
+    wait_until("it is counted", FAILOVER, || regions.row()["replaced"] == 1);
     regions.wait_equal();
     assert_eq!(
         ["cart", "untouched"].map(|key| regions.get(BJ, key)),
         ["a film", "a pen"]
     );
-    let saved = std::fs::read_to_string(file).unwrap();
-    assert!(saved.contains("a book") && !saved.contains("a pen"), "{saved}");
+    regions.expect(&["lost"], 0, "No lost writes");
 }
 
 /// `lost` should list nothing when every write has come back. But the nodes report what one group has lost, at the moment of the

@@ -1,0 +1,187 @@
+//! Lists the keys for an initial sync, and saves the values that it would overwrite.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_io::lock;
+use cfgserver_model::DurationMs;
+use cfgserver_model::resp::Reply;
+use cfgserver_relay::{FillMode, KeyDump, Relay, ScanPosition};
+use tracing::info;
+
+use super::RelayStopReason;
+use super::keys::{COMPARED_KEYS, HURRIED_KEYS, KeyScanner, OPAQUE, PrimaryPair, SETTLE, by_digests};
+use super::outdated::save;
+use super::primary::{BULK_REPLY_TIMEOUT, FIRST_CURSOR, arg};
+use super::relay::RelaySession;
+
+/// SCAN page size. A page costs a round trip, and blocks the instance for about a microsecond per key.
+const PAGE_KEYS: usize = 8_000;
+/// How long a write takes to reach the other side, beyond the relay's lag.
+const ARRIVAL_MS: DurationMs = 200;
+/// How the dump of a string begins.
+const STRING_DUMP: &[u8] = &[0];
+
+/// The follower's digests of the values that the sync would overwrite, by key.
+type Overwritten = BTreeMap<Bytes, Bytes>;
+
+impl KeyScanner<'_> {
+    pub(super) async fn fill(&self) -> Result<(), RelayStopReason> {
+        self.until(Relay::wants_keys).await;
+        let mut both = self.connect().await?;
+        let is_saving = lock(&self.shared.relay).filling() == FillMode::Saving;
+        let checkpoint = lock(&self.shared.relay).fill_checkpoint().cloned().unwrap_or_default();
+        let mut position = checkpoint.position.unwrap_or_else(|| ScanPosition {
+            cursor: arg(FIRST_CURSOR),
+            sizes: self.sizes,
+            ..ScanPosition::default()
+        });
+        let has_own_keys = position.sizes[1] > 0;
+        if has_own_keys && self.has_only_new_keys {
+            self.keep_new_keys(&mut both).await?;
+        }
+        while position.finished_sides <= usize::from(has_own_keys) {
+            let side = position.finished_sides;
+            let (keys, next) = both[side].scan(&[arg("SCAN")], &position.cursor, PAGE_KEYS).await?;
+            if is_saving {
+                // In the follower's pass, skip keys that the decider has: the first pass has just copied them.
+                self.save_differing(&mut both, &keys, side == 1).await?;
+            }
+            position.listed += keys.len() as u64;
+            position.finished_sides += usize::from(next.is_none());
+            position.cursor = next.unwrap_or_else(|| arg(FIRST_CURSOR));
+            self.until(Relay::wants_keys).await;
+            lock(&self.shared.relay).on_scanned_keys(keys, position.clone());
+            self.shared.wakeup.notify_one();
+        }
+        lock(&self.shared.relay).finish_scan();
+        self.shared.wakeup.notify_one();
+        self.until(|relay| relay.filling() == FillMode::No).await;
+        let big_left_out = lock(&self.shared.relay).big_count();
+        let pair = self.session.pair;
+        let keys = position.listed;
+        let ms = self.session.keeper.clock.wall().0.saturating_sub(checkpoint.began_ms);
+        info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys, big_left_out, ms, "initial sync complete");
+        Ok(())
+    }
+
+    /// Sends the follower's new writes to the decider before the initial sync would overwrite them:
+    /// keys that the decider lacks, and strings. A counter or a collection that the decider has was
+    /// begun again from nothing, and is only saved.
+    async fn keep_new_keys(&self, both: &mut PrimaryPair) -> Result<(), RelayStopReason> {
+        let mut cursor = Some(arg(FIRST_CURSOR));
+        while let Some(from) = cursor {
+            let (keys, next) = both[1].scan(&[arg("SCAN")], &from, HURRIED_KEYS).await?;
+            let mut new = by_digests(both, &keys, |[own, other]| own.is_empty() && !other.is_empty()).await?;
+            let is_replaced = |[own, other]: [&Bytes; 2]| own != other && !own.is_empty() && !other.starts_with(OPAQUE);
+            let replaced = by_digests(both, &keys, is_replaced).await?;
+            let starts = Vec::from_iter(
+                replaced
+                    .iter()
+                    .map(|key| vec![arg("GETRANGE"), key.clone(), arg(0), arg(20)]),
+            );
+            let replies = both[1].link.call(&starts, BULK_REPLY_TIMEOUT).await;
+            let is_whole_value = |reply: &Reply| match reply {
+                Reply::Bulk(start) => String::from_utf8_lossy(start).parse::<f64>().is_err(),
+                _ => false,
+            };
+            let replies = replies.map_err(RelayStopReason::of(both[1].address))?;
+            new.extend(
+                replaced
+                    .into_iter()
+                    .zip(replies)
+                    .filter(|(_, reply)| is_whole_value(reply))
+                    .map(|(key, _)| key),
+            );
+            self.until(Relay::wants_keys).await;
+            lock(&self.shared.relay).send_back(&new);
+            self.shared.wakeup.notify_one();
+            cursor = next;
+        }
+        Ok(())
+    }
+
+    /// Saves the follower's values that the initial sync is about to overwrite.
+    async fn save_differing(
+        &self,
+        both: &mut PrimaryPair,
+        keys: &[Bytes],
+        is_for_absent: bool,
+    ) -> Result<(), RelayStopReason> {
+        let before = overwritten(both, keys, is_for_absent).await?;
+        if before.is_empty() {
+            return Ok(());
+        }
+        // A key also differs while a write to it is on its way.
+        let lag_ms = lock(&self.shared.relay).lag_ms();
+        tokio::time::sleep(Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE)).await;
+        let suspects: Vec<Bytes> = before.keys().cloned().collect();
+        let after = overwritten(both, &suspects, is_for_absent).await?;
+        let written: BTreeSet<&Bytes> = after.keys().filter(|key| before.get(*key) != after.get(*key)).collect();
+        let keys: Vec<&Bytes> = after.keys().collect();
+        for keys in keys.chunks(COMPARED_KEYS) {
+            let requests: Vec<_> = keys
+                .iter()
+                .flat_map(|key| ["DUMP", "PEXPIRETIME"].map(|name| vec![arg(name), Bytes::clone(key)]))
+                .collect();
+            let replies = both[1].call(&requests, BULK_REPLY_TIMEOUT).await?;
+            let commands = keys
+                .iter()
+                .zip(replies.chunks(2))
+                .filter_map(|(key, replies)| saved_value(replies, written.contains(key))?.command(key))
+                .collect();
+            let RelaySession {
+                keeper, pair, account, ..
+            } = self.session;
+            save(keeper, &pair.sides[1 - self.decider_index].group, commands, account).await;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the replies to `DUMP` and `PEXPIRETIME`. A string that clients have just written is not saved: both sides get that write.
+fn saved_value(replies: &[Reply], was_written: bool) -> Option<KeyDump> {
+    let [Reply::Bulk(dump), Reply::Integer(at)] = replies else {
+        return None;
+    };
+    if was_written && dump.starts_with(STRING_DUMP) {
+        return None;
+    }
+    Some(KeyDump::Dump {
+        dump: dump.clone(),
+        expires_ms: (*at).max(0).unsigned_abs(),
+    })
+}
+
+/// With `is_for_absent`, only keys that the decider lacks count.
+async fn overwritten(
+    both: &mut PrimaryPair,
+    keys: &[Bytes],
+    is_for_absent: bool,
+) -> Result<Overwritten, RelayStopReason> {
+    let mut digests = Vec::new();
+    let is_replaced = |[own, other]: [&Bytes; 2]| {
+        let may_differ = own != other || other.starts_with(OPAQUE);
+        let counts = may_differ && !other.is_empty() && (own.is_empty() || !is_for_absent);
+        if counts {
+            digests.push(other.clone());
+        }
+        counts
+    };
+    let keys = by_digests(both, keys, is_replaced).await?;
+    Ok(keys.into_iter().zip(digests).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_the_keys_that_are_being_written_only_collections_are_saved() {
+        let is_saved =
+            |dump: &str, was_written| saved_value(&[Reply::bulk(dump), Reply::Integer(-1)], was_written).is_some();
+        assert!(is_saved("\0text", false) && is_saved("\x10hash", true));
+        assert!(!is_saved("\0text", true));
+    }
+}

@@ -1,0 +1,26 @@
+//! How far a fill has come. A keeper passes that from one relay to the next in memory: a cursor of `SCAN` is valid only in one process of Redis.
+
+use bytes::Bytes;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FillCheckpoint {
+    /// The marks' `fill_generation`, which a relay without this checkpoint raises.
+    pub(crate) generation: u64,
+    /// The replication ids of the decider and the follower.
+    pub(crate) ids: [String; 2],
+    pub began_ms: u64,
+    /// Whether an unfinished fill came before this one.
+    pub is_repeated: bool,
+    /// The keys before it are done. `None` at the beginning.
+    pub position: Option<ScanPosition>,
+}
+
+/// A place in the scan of a fill, which lists the decider's keys and then the follower's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScanPosition {
+    pub finished_sides: usize,
+    pub cursor: Bytes,
+    pub listed: u64,
+    /// The number of keys on the decider and on the follower when the fill began.
+    pub sizes: [u64; 2],
+}
