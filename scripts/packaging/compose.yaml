@@ -6,7 +6,8 @@
 #
 # Optional variables: CFGSERVER_IMAGE, REDIS_IMAGE, REDIS_COMMAND, and REDIS_ENTRYPOINT=none to bypass the image's entrypoint.
 #
-# Other containers connect to redis:6379, or as Sentinel clients to node-1, node-2 and node-3. The host connects to 127.0.0.1:6379.
+# Other containers connect to redis:6379, or as Sentinel clients to node-1, node-2 and node-3.
+# The host connects to 127.0.0.1:6379, or as a Sentinel client to the ports 26379, 26380 and 26381 of 127.0.0.1.
 name: cfgserver
 
 # Asks for /ready: Alpine images have wget, and Debian's only bash. "docker inspect" shows the reason of a failure.
@@ -30,11 +31,12 @@ x-node: &node
   healthcheck: *healthcheck
   # The secret must be in a file that other users cannot read.
   entrypoint: [tini, --, sh, -c, 'umask 077 && printf %s "$$CLUSTER_SECRET" > /tmp/cluster.secret && exec cfgserver serve']
-  environment:
+  environment: &node-environment
     CLUSTER_SECRET: ${CLUSTER_SECRET:?set it in .env}
     CFGSERVER_CLUSTER_SECRET_FILE: /tmp/cluster.secret
     CFGSERVER_PEERS: node-1,node-2,node-3
     CFGSERVER_LISTEN: "[::]:26379"
+    CFGSERVER_OUTSIDE_LISTEN: "[::]:26380"
     CFGSERVER_HTTP_LISTEN: "[::]:9121"
     CFGSERVER_LOST_WRITES_DIR: /var/lib/cfgserver/lost-writes
     CFGSERVER_INITIAL_PASSWORD: ${NODE_PASSWORD:?set it in .env}
@@ -68,8 +70,8 @@ x-redis: &redis
       exec /opt/cfgserver/ld.so --library-path /opt/cfgserver /opt/cfgserver/cfgserver \
         run main --name "$$(hostname)" --first redis-1 --members redis-1,redis-2,redis-3 \
         --set down-after-milliseconds=5000 --set busy-down-after-milliseconds=30000 \
-        --primary-listen :6379 --http-listen :9121 -- "$$@"
-  environment:
+        $${OUTSIDE_ADDRESS:+--outside-address "$$OUTSIDE_ADDRESS"} --primary-listen :6379 --http-listen :9121 -- "$$@"
+  environment: &redis-environment
     CFGSERVER_NODES: node-1,node-2,node-3
     CFGSERVER_NODES_PASSWORD: ${NODE_PASSWORD}
     CFGSERVER_RUN_AUTH_PASS: ${REDIS_PASSWORD:?set it in .env}
@@ -92,11 +94,41 @@ services:
         done
         put /usr/bin/cfgserver cfgserver
     volumes: ["program:/opt/cfgserver"]
-  node-1: {<<: *node, hostname: node-1, volumes: ["node-1:/var/lib/cfgserver"]}
-  node-2: {<<: *node, hostname: node-2, volumes: ["node-2:/var/lib/cfgserver"]}
-  node-3: {<<: *node, hostname: node-3, volumes: ["node-3:/var/lib/cfgserver"]}
-  redis-1: {<<: *redis, hostname: redis-1, volumes: ["program:/opt/cfgserver:ro", "redis-1:/data"], ports: ["127.0.0.1:6379:6379"]}
-  redis-2: {<<: *redis, hostname: redis-2, volumes: ["program:/opt/cfgserver:ro", "redis-2:/data"]}
-  redis-3: {<<: *redis, hostname: redis-3, volumes: ["program:/opt/cfgserver:ro", "redis-3:/data"]}
+  node-1:
+    <<: *node
+    hostname: node-1
+    volumes: ["node-1:/var/lib/cfgserver"]
+    environment: {<<: *node-environment, CFGSERVER_OUTSIDE_ADDRESS: "127.0.0.1:26379"}
+    ports: ["127.0.0.1:26379:26380"]
+  node-2:
+    <<: *node
+    hostname: node-2
+    volumes: ["node-2:/var/lib/cfgserver"]
+    environment: {<<: *node-environment, CFGSERVER_OUTSIDE_ADDRESS: "127.0.0.1:26380"}
+    ports: ["127.0.0.1:26380:26380"]
+  node-3:
+    <<: *node
+    hostname: node-3
+    volumes: ["node-3:/var/lib/cfgserver"]
+    environment: {<<: *node-environment, CFGSERVER_OUTSIDE_ADDRESS: "127.0.0.1:26381"}
+    ports: ["127.0.0.1:26381:26380"]
+  redis-1:
+    <<: *redis
+    hostname: redis-1
+    volumes: ["program:/opt/cfgserver:ro", "redis-1:/data"]
+    environment: {<<: *redis-environment, OUTSIDE_ADDRESS: "127.0.0.1:6381"}
+    ports: ["127.0.0.1:6381:6380", "127.0.0.1:6379:6379"]
+  redis-2:
+    <<: *redis
+    hostname: redis-2
+    volumes: ["program:/opt/cfgserver:ro", "redis-2:/data"]
+    environment: {<<: *redis-environment, OUTSIDE_ADDRESS: "127.0.0.1:6382"}
+    ports: ["127.0.0.1:6382:6380"]
+  redis-3:
+    <<: *redis
+    hostname: redis-3
+    volumes: ["program:/opt/cfgserver:ro", "redis-3:/data"]
+    environment: {<<: *redis-environment, OUTSIDE_ADDRESS: "127.0.0.1:6383"}
+    ports: ["127.0.0.1:6383:6380"]
 
 volumes: {program: {}, node-1: {}, node-2: {}, node-3: {}, redis-1: {}, redis-2: {}, redis-3: {}}

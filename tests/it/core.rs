@@ -28,6 +28,7 @@ mod node_dials;
 mod one_down;
 mod open_files;
 mod operations;
+mod outside;
 mod owned_files;
 mod page;
 mod protection;

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import redis
 
-from cluster import DOMAIN, Failure, expect, run, wait_for
+from clients import Login, Writer
+from cluster import DOMAIN, HOST, Failure, expect, run, wait_for
 from release import DOWN_AFTER_S, FOLDER, PAUSE_S, REDIS_IMAGE, Release, check_jobs, get, packaged_chart, report
 
 NEW_KEY = ["openssl", "req", "-x509", "-days", "365", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
@@ -177,6 +178,23 @@ def scene_alpine() -> None:
         run("kubectl", "exec", "alpine-main-0", "--", "test", "!", "-e", missing)
     with release.step("rolling update of Redis", PAUSE_S):
         run("kubectl", "rollout", "restart", "statefulset", "alpine-main")
+
+
+def scene_outside() -> None:
+    """A Sentinel client that is given only node ports."""
+    nodes, instances = ([(HOST, first + ordinal) for ordinal in range(3)] for first in (30001, 30011))
+    addresses = [[f"{host}:{port}" for host, port in pods] for pods in (nodes, instances)]
+    release = Release.with_writers("outside", {"outside": {"nodes": addresses[0], "groups": {"main": addresses[1]}}})
+    login = release.redis_login()
+    sentinel = redis.Sentinel(nodes, sentinel_kwargs=release.options(Login("app", release.secret()["app-password"])), **release.options(login))
+    release.writers.append(Writer("main from outside", sentinel.master_for("main"), login))
+    with release.step("the primary's pod is deleted", DOWN_AFTER_S):
+        run("kubectl", "delete", "pod", release.primary("main"))
+    with release.step("the primary's pod is killed", is_crash=True):
+        release.kill_primary("main")
+    wait_for("all instances", lambda: expect("addresses", sorted([sentinel.discover_master("main"), *sentinel.discover_slaves("main")]), instances))
+    for host, port in instances:
+        expect(f"the reply on node port {port}", redis.Redis(host, port, **release.options(login)).ping(), True)
 
 
 def scene_upgrade() -> None:

@@ -172,6 +172,13 @@ metrics:
     additionalLabels: {}
     rules: [] # further rules
 
+# For Sentinel clients outside Kubernetes: HOST:PORT of each pod, in their order. Each gets a Service on that port.
+outside:
+  nodes: [] # ["k8s.example.com:30001", ...]
+  groups: {} # {main: ["k8s.example.com:30011", ...]}
+  type: NodePort # or LoadBalancer, or ClusterIP behind a gateway of your own
+  annotations: {}
+
 networkPolicy:
   enabled: false
   # With false, clients need the label "RELEASE-client: true", or a namespace with ingressNSMatchLabels.

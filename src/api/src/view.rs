@@ -53,6 +53,7 @@ impl View<'_> {
     /// only IP addresses.
     pub fn naming(&self, listener_mode: ListenerMode) -> AnnounceMode {
         match listener_mode {
+            ListenerMode::Outside => self.state.header().shared.naming().outside(),
             ListenerMode::LegacyProxy => AnnounceMode::Addresses,
             ListenerMode::Default | ListenerMode::StrictSentinel => self.state.header().shared.naming(),
         }

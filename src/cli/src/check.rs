@@ -100,6 +100,14 @@ fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Resul
         ("tls-listen", tls.listen),
     ] {
         check_port(("http-listen", layer.http_listen), other)?;
+        check_port(("outside-listen", layer.outside_listen), other)?;
+    }
+    check_port(
+        ("outside-listen", layer.outside_listen),
+        ("http-listen", layer.http_listen),
+    )?;
+    if layer.outside_address.is_some() && layer.outside_listen.is_none() {
+        bail!("outside-address is where clients reach outside-listen, which is not set");
     }
     let advertise = advertise(node_id, listen, layer.advertise, &founding)?;
     let read = |file: &Option<PathBuf>, option| file.as_deref().map(|path| Secret::read(path, option)).transpose();
@@ -118,6 +126,8 @@ fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Resul
         listen,
         proxy_listen: layer.proxy_listen,
         proxy_allow: layer.proxy_allow,
+        outside_listen: layer.outside_listen,
+        outside_address: layer.outside_address,
         http_listen: layer.http_listen,
         data_dir: layer.data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR)),
         lost_writes: layer.lost_writes_dir.map(|path| LostWritesFolder {

@@ -58,6 +58,13 @@ layer! {
         /// minute per address [default: all]
         #[arg(long, value_name = "CIDR,...")]
         pub proxy_allow: Option<Networks>,
+        /// Address of a read-only listener for clients beyond a NAT, which answers with outside addresses. Must use a port of its
+        /// own [default: none]
+        #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
+        pub outside_listen: Option<SocketAddr>,
+        /// Address at which those clients reach --outside-listen [default: none]
+        #[arg(long, value_name = "HOST:PORT", value_parser = cfgserver_model::parse_outside_address)]
+        pub outside_address: Option<cfgserver_model::Endpoint>,
         /// HTTP address for the web UI, Prometheus metrics, health checks and JSON status. Must use a port of its own [default:
         /// none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
@@ -346,7 +353,8 @@ mod tests {
         for option in options.get_arguments().filter_map(|option| option.get_long()) {
             let variable = format!("CFGSERVER_{}", option.to_uppercase().replace('-', "_"));
             let value = match option {
-                "listen" | "tls-listen" | "proxy-listen" | "http-listen" | "join" | "advertise" => "127.0.0.1:7",
+                "listen" | "tls-listen" | "proxy-listen" | "outside-listen" | "outside-address" | "http-listen"
+                | "join" | "advertise" => "127.0.0.1:7",
                 "peers" => "1=127.0.0.1:7",
                 "proxy-allow" => "10.0.0.0/8",
                 "log-level" => "warn",

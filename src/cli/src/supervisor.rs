@@ -33,6 +33,9 @@ pub(super) struct RunArgs {
     /// Host name or IP address at which the nodes and other instances reach this one [default port: that of Redis]
     #[arg(long, value_name = "HOST[:PORT]")]
     name: String,
+    /// Address at which clients of the nodes' outside port reach this instance
+    #[arg(long, value_name = "HOST:PORT", value_parser = cfgserver_model::parse_outside_address)]
+    outside_address: Option<cfgserver_model::Endpoint>,
     /// Name of the instance that creates the group if the nodes do not have it; the same value for all instances
     #[arg(long, value_name = "HOST[:PORT]")]
     first: Option<String>,
@@ -95,6 +98,12 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
         place.map_err(|fault| UsageError::misused(format!("--{option}: {fault}")))
     };
     let name = place("name", &line.name, redis.port())?;
+    if let Some(outside) = &line.outside_address {
+        line.set.push((
+            cfgserver_model::settings::OUTSIDE.name.to_owned(),
+            format!("{name}={outside}"),
+        ));
+    }
     let first = line.first.map(|first| place("first", &first, name.port)).transpose()?;
     let members = line.members.iter().map(|member| place("members", member, name.port));
     let members = members.collect::<Result<_, _>>()?;

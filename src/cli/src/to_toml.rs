@@ -41,6 +41,8 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("tls-peers", Some(yes_no(tls.to_peers))),
         ("proxy-listen", config.proxy_listen.map(text)),
         ("proxy-allow", config.proxy_allow.as_ref().map(text)),
+        ("outside-listen", config.outside_listen.map(text)),
+        ("outside-address", config.outside_address.as_ref().map(text)),
         ("http-listen", config.http_listen.map(text)),
         ("data-dir", Some(path(&config.data_dir))),
         ("lost-writes-dir", lost_writes.map(|folder| path(&folder.path))),
@@ -158,7 +160,7 @@ mod tests {
             "{secret}initial-password-file = \"{path}\"\ndefault-password-file = \"{path}\"\nrun-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\"\ninitial-defaults = \"down-after-milliseconds=700\""
         )));
         let joining = to_toml(&read(&format!(
-            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-protect-local = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",
+            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\noutside-listen = \"127.0.0.1:3\"\noutside-address = \"db:3\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-protect-local = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",
             1
         )));
         let shown = founding + &joining + &secured;

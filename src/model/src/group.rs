@@ -565,10 +565,12 @@ impl Group {
 
     /// Returns a member's endpoint as advertised to clients.
     pub fn endpoint(&self, address: Address, naming: AnnounceMode) -> Endpoint {
-        let host = match naming {
-            AnnounceMode::Addresses => None,
-            AnnounceMode::Names => self.hosts.get(&address).cloned(),
-        };
+        if naming.is_outside()
+            && let Some(outside) = self.outside_address(address)
+        {
+            return outside;
+        }
+        let host = self.hosts.get(&address).filter(|_| naming.has_names()).cloned();
         Endpoint { address, host }
     }
 
@@ -583,14 +585,17 @@ impl Group {
         if revision < self.created {
             return None;
         }
-        let later = self.switches.iter().find(|switch| switch.revision > revision);
-        Some(match (later, naming) {
-            (None, _) => self.primary_endpoint(naming),
-            (Some(later), AnnounceMode::Addresses) => later.from.into(),
-            (Some(later), AnnounceMode::Names) => Endpoint {
-                address: later.from,
-                host: later.from_host.clone(),
-            },
+        let Some(later) = self.switches.iter().find(|switch| switch.revision > revision) else {
+            return Some(self.primary_endpoint(naming));
+        };
+        if naming.is_outside()
+            && let Some(outside) = self.config.outside.get(later.from, later.from_host.as_ref())
+        {
+            return Some(outside);
+        }
+        Some(Endpoint {
+            address: later.from,
+            host: later.from_host.clone().filter(|_| naming.has_names()),
         })
     }
 }

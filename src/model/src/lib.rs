@@ -108,6 +108,7 @@ pub use net::host_name::{Host, HostName, HostNameError};
 pub use net::host_port::{HostPort, HostPortError, redact_credentials};
 pub use net::http_target::split_http_target;
 pub use net::network::{Network, NetworkError, Networks};
+pub use net::outside::{OutsideAddresses, parse_outside_address};
 pub use node::isolation::{Isolation, MajorityContact};
 pub use node::order_authority::{ClusterTag, NODE_CHARS, OrderAuthority, OwnCluster};
 pub use node::protection::{NodeProtection, ProtectionWish};

@@ -7,3 +7,4 @@ pub(crate) mod host_name;
 pub(crate) mod host_port;
 pub(crate) mod http_target;
 pub(crate) mod network;
+pub(crate) mod outside;

@@ -76,6 +76,8 @@ pub enum SettingValueKind {
     },
     /// A command and its new name on the instances.
     Renamed,
+    /// Instances and their outside addresses.
+    Outside,
     /// `on`, `off`, or `until` and a time.
     Automatic,
 }
@@ -114,8 +116,8 @@ pub enum SettingDisplayValue<'a> {
     Number(u64),
     /// A text; empty for none.
     Text(&'a str),
-    /// `command=name`, joined by commas.
-    Renamed(&'a BTreeMap<String, String>),
+    /// `key=value`, joined by commas.
+    Pairs(&'a BTreeMap<String, String>),
     /// Displayed as `SENTINEL SET` accepts it.
     Automatic(AutoFailover),
 }
@@ -126,7 +128,7 @@ const ROW: SettingSpec = SettingSpec {
     aliases: &[],
     level: 1,
     kind: SettingValueKind::Renamed,
-    value: |config, _| SettingDisplayValue::Renamed(&config.renamed),
+    value: |config, _| SettingDisplayValue::Pairs(&config.renamed),
     is_secret: false,
     in_master: MasterReplyPlacement::Placed,
     in_sentinel: SentinelRepresentation::Unknown,
@@ -256,7 +258,7 @@ pub static CLIENT_RECONFIG_SCRIPT: SettingSpec = SettingSpec {
 pub static RENAME_COMMAND: SettingSpec = SettingSpec {
     name: "rename-command",
     kind: SettingValueKind::Renamed,
-    value: |config, _| SettingDisplayValue::Renamed(&config.renamed),
+    value: |config, _| SettingDisplayValue::Pairs(&config.renamed),
     in_sentinel: SentinelRepresentation::Renamed,
     ..ROW
 };
@@ -373,6 +375,15 @@ pub static CONFIG_REWRITE: SettingSpec = SettingSpec {
     ..ROW
 };
 
+pub static OUTSIDE: SettingSpec = SettingSpec {
+    name: "outside-addresses",
+    level: 11,
+    kind: SettingValueKind::Outside,
+    value: |config, _| SettingDisplayValue::Pairs(&config.outside.0),
+    in_master: MasterReplyPlacement::Hidden,
+    ..ROW
+};
+
 /// The settings that decide how soon a primary is replaced. A cluster can be bootstrapped with defaults for these.
 pub static TIMINGS: [&SettingSpec; 3] = [&DOWN_AFTER, &REFUSED_AFTER, &BUSY_DOWN_AFTER];
 
@@ -445,7 +456,7 @@ impl fmt::Display for SettingDisplayValue<'_> {
         match self {
             Self::Number(number) => write!(f, "{number}"),
             Self::Text(text) => f.write_str(text),
-            Self::Renamed(names) => {
+            Self::Pairs(names) => {
                 let pairs: Vec<_> = names.iter().map(|(command, to)| format!("{command}={to}")).collect();
                 f.write_str(&pairs.join(","))
             }
@@ -459,7 +470,7 @@ impl BulkValue for SettingDisplayValue<'_> {
         match self {
             Self::Number(number) => number.put(out),
             Self::Text(text) => text.put(out),
-            Self::Renamed(_) | Self::Automatic(_) => self.to_string().put(out),
+            Self::Pairs(_) | Self::Automatic(_) => self.to_string().put(out),
         }
     }
 }

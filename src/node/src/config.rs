@@ -27,6 +27,9 @@ pub struct ServeConfig {
     /// Additional listen address for Sentinel-aware proxies. Its port differs from that of
     /// `listen`.
     pub proxy_listen: Option<SocketAddr>,
+    /// The port that answers with outside addresses, and where clients reach it.
+    pub outside_listen: Option<SocketAddr>,
+    pub outside_address: Option<cfgserver_model::Endpoint>,
     /// Networks that may connect to `proxy_listen`; `None` allows all.
     pub proxy_allow: Option<Networks>,
     /// Listen address for HTTP monitoring. Its port differs from all the others.

@@ -7,7 +7,7 @@
 //!
 //! This order guarantees that a connection that has loaded the board's state finds every event up
 //! to that revision in its queue. It delivers them before replying from that state, so a client
-//! never sees an older address after a newer one. Each event is encoded once and shared. Filtering
+//! never sees an older address after a newer one. Each event is encoded once for each port. Filtering
 //! by channel or pattern and socket I/O are left to the session.
 
 mod failover_log;
@@ -16,10 +16,11 @@ mod thread_waker;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
+use cfgserver_api::view::ListenerMode;
 use cfgserver_io::{Guard, lock};
 use cfgserver_model::{Event, Revision};
 use cfgserver_state::State;
@@ -56,6 +57,8 @@ struct HubState {
     wakers: Mutex<Vec<Arc<ThreadWaker>>>,
     next_id: AtomicU64,
     overflows: AtomicU64,
+    /// Whether the outside port has had a subscriber. Until then no event is rendered for it.
+    has_outside: AtomicBool,
 }
 
 /// The queues of all subscriptions, sorted by thread.
@@ -85,6 +88,7 @@ impl EventHub {
                 wakers: Mutex::default(),
                 next_id: AtomicU64::new(0),
                 overflows: AtomicU64::new(0),
+                has_outside: AtomicBool::new(false),
             }),
         }
     }
@@ -92,9 +96,16 @@ impl EventHub {
     /// Subscribes to every event from now on. Call it before loading the state from which the subscriber is answered:
     /// otherwise an event between the two would be missed.
     pub fn subscribe(&self) -> Subscription {
+        self.subscribe_on(ListenerMode::Default)
+    }
+
+    /// The same for a client of this port.
+    pub fn subscribe_on(&self, port: ListenerMode) -> Subscription {
+        let is_outside = port == ListenerMode::Outside;
+        self.shared.has_outside.fetch_or(is_outside, Ordering::Relaxed);
         let number = self.shared.next_id.fetch_add(1, Ordering::Relaxed);
         let (thread, waker) = self.shared.waker_here().unzip();
-        let queue = Arc::new(Queue::new(self.shared.queue_bytes_max, waker));
+        let queue = Arc::new(Queue::new(self.shared.queue_bytes_max, waker, is_outside));
         self.shared.lock().insert((thread, number), queue.clone());
         Subscription {
             id: (thread, number),
@@ -133,11 +144,22 @@ impl EventHub {
         };
         let publication = render(events, around);
         let mut queues = self.shared.lock();
-        self.shared.enqueue(&mut queues, &publication);
+        let outside = self
+            .shared
+            .has_outside
+            .load(Ordering::Relaxed)
+            .then(|| render_outside(events, around));
+        let outside = outside.as_ref().unwrap_or(&publication);
+        let has_events = !publication.events().is_empty() || !outside.events().is_empty();
+        if has_events {
+            self.shared.enqueue(&mut queues, &publication, outside);
+        }
         if let Some(state) = state {
             self.shared.board.publish_state(state);
         }
-        wake(&queues, &publication);
+        if has_events {
+            queues.values().for_each(|queue| queue.notify());
+        }
         drop(queues);
         log(&publication);
     }
@@ -187,21 +209,20 @@ impl HubState {
         Some((index, wakers[index].clone()))
     }
 
-    fn enqueue(&self, queues: &mut Queues, publication: &Publication) {
-        if publication.events().is_empty() {
-            return;
-        }
+    fn enqueue(&self, queues: &mut Queues, ordinary: &Publication, outside: &Publication) {
         let mut waiting = 0;
-        queues.retain(|_, queue| match queue.push(publication) {
-            EnqueueResult::Queued(batches) => {
-                waiting += batches;
-                true
-            }
-            EnqueueResult::Overflowed => {
-                self.count_closed(queue);
-                false
-            }
-        });
+        queues.retain(
+            |_, queue| match queue.push(if queue.is_outside { outside } else { ordinary }) {
+                EnqueueResult::Queued(batches) => {
+                    waiting += batches;
+                    true
+                }
+                EnqueueResult::Overflowed => {
+                    self.count_closed(queue);
+                    false
+                }
+            },
+        );
         while waiting > self.batches_max {
             let lengths = queues.iter().map(|(id, queue)| (queue.batches(), *id));
             let Some((batches, longest)) = lengths.max() else {
@@ -238,10 +259,13 @@ fn log(publication: &Publication) {
     }
 }
 
-fn wake(queues: &Queues, publication: &Publication) {
-    if !publication.events().is_empty() {
-        queues.values().for_each(|queue| queue.notify());
-    }
+fn render_outside(events: &[Event], around: StateTransition<'_>) -> Publication {
+    Publication::new(
+        sentinel::render_outside_events(events, around)
+            .into_iter()
+            .map(Arc::new)
+            .collect(),
+    )
 }
 
 /// The ordered event stream of one subscriber. Dropping it unsubscribes.

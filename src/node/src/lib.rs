@@ -23,6 +23,7 @@ mod local_key;
 mod lost_writes;
 #[cfg(feature = "rocksdb")]
 pub mod open_files;
+mod outside_address;
 mod password_files;
 #[cfg(feature = "rocksdb")]
 pub mod password_reset;

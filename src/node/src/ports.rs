@@ -14,6 +14,7 @@ use super::config::ServeConfig;
 pub struct Ports {
     pub(super) main: Port,
     pub(super) proxy: Option<Port>,
+    pub(super) outside: Option<Port>,
     pub(super) tls: Option<Port>,
     /// `None` also while another program has the port: failovers do not need it.
     pub(super) http: Option<Port>,
@@ -36,6 +37,7 @@ impl Ports {
         Ok(Self {
             main: Port::bind("", config.listen).await?,
             proxy: further("proxy-listen: ", config.proxy_listen).await?,
+            outside: further("outside-listen: ", config.outside_listen).await?,
             tls: further("tls-listen: ", config.tls.listen).await?,
             http: unless_taken(further("http-listen: ", config.http_listen).await)?.flatten(),
         })

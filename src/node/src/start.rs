@@ -213,6 +213,10 @@ impl Node {
         tasks.spawn("witness", until(tasks.stopping(), sending));
         let polling = crate::status::opinions::exchange(board.clone(), handle.clone(), clock);
         tasks.spawn("opinions", until(tasks.stopping(), polling));
+        if let Some(address) = &config.outside_address {
+            let storing = crate::outside_address::store(board.clone(), handle.clone(), address.to_string(), clock);
+            tasks.spawn("outside address", until(tasks.stopping(), storing));
+        }
         let listener_mode = if config.strict_sentinel {
             ListenerMode::StrictSentinel
         } else {
@@ -228,6 +232,9 @@ impl Node {
         let mut listeners = vec![(ports.main.listen()?.with_tls(&tls, policy), listener_mode)];
         if let Some(port) = ports.tls {
             listeners.push((port.listen()?.with_tls(&tls, TlsPolicy::Required), listener_mode));
+        }
+        if let Some(port) = ports.outside {
+            listeners.push((port.listen()?.with_tls(&tls, policy), ListenerMode::Outside));
         }
         if let Some(port) = ports.proxy {
             listeners.push((port.listen()?, ListenerMode::LegacyProxy));

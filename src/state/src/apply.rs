@@ -19,7 +19,7 @@ use crate::inherit::{self, AffectedGroups};
 use crate::{
     AppliedGroup, ApplyOutput, Command, CommandOutcome, DirtyRecords, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Rejection,
     Rollout, State, bridges, durability, failover, fleet, groups, history, hosts, invariants, lost_writes, nodes,
-    order_authority, other_addresses, planned, reads, relocate, restored, rollout, users,
+    order_authority, other_addresses, outside, planned, reads, relocate, restored, rollout, users,
 };
 
 /// Applies one committed entry to `state`. Never panics: an invalid entry yields a rejection and
@@ -48,6 +48,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
             _ => durability::check(state, touched.groups.iter().filter_map(|id| state.group(*id))),
         }
         .and_then(|()| durability::check_pending_splits(state, &entry.command))
+        .and_then(|()| outside::check(&before, state, &touched))
         .map(|()| outcome)
     });
     let result = result.and_then(|outcome| match invariants::check(state, &touched) {
@@ -357,6 +358,9 @@ impl<'a> ApplyContext<'a> {
         self.touched.groups.insert(group.id);
         self.changed = true;
         let before = self.state.group(group.id);
+        if let Some(before) = before {
+            outside::follow_members(before, &mut group);
+        }
         durability::follow_setting(self.state, before.map(Arc::as_ref), &mut group);
         if let Some(before) = before.filter(|_| self.level() >= HISTORIES_LEVEL) {
             group.carry_over_histories(before);

@@ -45,6 +45,7 @@ mod nodes;
 mod order_authority;
 mod other_addresses;
 mod outcome;
+mod outside;
 mod planned;
 mod reads;
 mod record;

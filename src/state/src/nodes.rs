@@ -18,6 +18,7 @@ pub(super) fn set(change: &mut ApplyContext<'_>, nodes: &BTreeMap<NodeId, Node>)
     let gone = before.keys().filter(|id| !nodes.contains_key(id));
     let header = change.state.header_mut();
     header.removed.extend(gone);
+    header.shared.outside.retain(|id, _| nodes.contains_key(id));
     header.shared.announced.retain(|id, _| nodes.contains_key(id));
     change.mark_changed();
     let new = nodes.iter().filter(|(id, _)| !before.contains_key(id));
@@ -77,7 +78,9 @@ pub(super) fn set_shared(change: &mut ApplyContext<'_>, settings: &[SharedSettin
     let mut shared = change.state.header().shared.clone();
     for setting in settings {
         match setting {
-            SharedSetting::AnnounceHost { node, .. } | SharedSetting::AnnouncePort { node, .. }
+            SharedSetting::AnnounceHost { node, .. }
+            | SharedSetting::AnnouncePort { node, .. }
+            | SharedSetting::OutsideAddress { node, .. }
                 if !change.state.nodes().contains_key(node) =>
             {
                 return Err(Rejection::Invalid);

@@ -54,6 +54,7 @@ impl State {
         header.founded = LEVEL;
         header.nodes.clear();
         header.shared.announced.clear();
+        header.shared.outside.clear();
         // Reusing the node id is safe: the former node is still refused, because its data directory has another id.
         header.removed.remove(&node);
         if header.planned_work != PlannedWorkMode::Off {
@@ -139,6 +140,7 @@ impl State {
         let header = self.header_mut();
         header.removed.extend(header.nodes.keys().filter(|id| **id != than));
         header.nodes.retain(|id, _| *id == than);
+        header.shared.outside.retain(|id, _| *id == than);
         header.shared.announced.retain(|id, _| *id == than);
     }
 

@@ -14,7 +14,7 @@ mod warnings;
 
 pub use events::{
     EventLevel, READS_CHANNEL, RenderedEvent, SWITCH_CHANNEL, StateTransition, TOPOLOGY_CHANNEL, is_extension_channel,
-    render_event, render_event_with_hosts,
+    render_event, render_event_with_hosts, render_outside_events,
 };
 pub use flags::{node_flags, primary_flags, replica_flags};
 pub use info::{GroupLines, InfoLayout, InfoText, SentinelSection, is_safe_for_sentinel_aware_proxies};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{AnnounceMode, Node, NodeId};
+use cfgserver_model::{AnnounceMode, Endpoint, Node, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// The settings that all nodes share, and each node's announced address.
@@ -18,6 +18,9 @@ pub struct SharedSettings {
     pub protect_local: bool,
     /// The announced address of a node, if it is not the one at which the other nodes reach it.
     pub announced: BTreeMap<NodeId, AnnouncedAddress>,
+    /// The outside address of each node that has one, as `host:port`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outside: BTreeMap<NodeId, String>,
 }
 
 /// The announced address of a node.
@@ -51,12 +54,19 @@ pub enum SharedSetting {
         /// Port; 0 for none.
         port: u16,
     },
+    /// `outside-address`
+    OutsideAddress {
+        node: NodeId,
+        /// `host:port`; empty for none.
+        address: String,
+    },
 }
 
 impl SharedSetting {
     /// Returns the feature level from which nodes know the setting.
     pub fn level(&self) -> u32 {
         match self {
+            Self::OutsideAddress { .. } => 11,
             Self::ProtectLocal(_) => 10,
             Self::ResolveHostnames(_)
             | Self::AnnounceHostnames(_)
@@ -86,11 +96,19 @@ impl SharedSettings {
         (host.to_owned(), port)
     }
 
+    /// Returns the host and port of a node for clients of the outside port, if it has them.
+    pub fn outside_address(&self, id: NodeId) -> Option<(String, String)> {
+        let outside: Endpoint = self.outside.get(&id)?.parse().ok()?;
+        Some((outside.host(), outside.address.port.to_string()))
+    }
+
     pub(super) fn put(&mut self, setting: &SharedSetting) {
         match setting {
             SharedSetting::ResolveHostnames(yes) => self.resolve_hostnames = *yes,
             SharedSetting::AnnounceHostnames(yes) => self.announce_hostnames = *yes,
             SharedSetting::ProtectLocal(yes) => self.protect_local = *yes,
+            SharedSetting::OutsideAddress { node, address } if address.is_empty() => _ = self.outside.remove(node),
+            SharedSetting::OutsideAddress { node, address } => _ = self.outside.insert(*node, address.clone()),
             SharedSetting::AnnounceHost { node, host } => {
                 self.announced.entry(*node).or_default().host.clone_from(host);
             }

@@ -8,7 +8,7 @@ use cfgserver_test_support::client::Client;
 use serde_json::Value as Json;
 
 use super::design::has_writer;
-use super::fleet::{Fleet, Group};
+use super::fleet::{Fleet, Group, OUTSIDE_PORT};
 use super::joined::{self, Ledger};
 use super::proxies::Door;
 use super::writer::{Book, Writer};
@@ -152,10 +152,15 @@ impl Clients {
         if !has_writer(group) {
             return self.books.push(None);
         }
+        let mut nodes = self.nodes.clone();
+        // Every other writer asks the outside port.
+        if self.books.len().is_multiple_of(2) {
+            nodes.iter_mut().for_each(|node| node.set_port(OUTSIDE_PORT));
+        }
         let writer = Writer {
             group: group.name.clone(),
             access: group.access.clone(),
-            nodes: self.nodes.clone(),
+            nodes,
             book: Book::default(),
             stop: self.crew.stop.clone(),
         };

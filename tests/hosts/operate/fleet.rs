@@ -33,6 +33,7 @@ use crate::regions::Region;
 const FORMED: Duration = Duration::from_secs(60);
 const NODES: u8 = 3;
 pub(crate) const NODE_NETWORK: u8 = 1;
+pub(crate) const OUTSIDE_PORT: u16 = 26_390;
 const PROXIES: u8 = 2;
 /// Group number 1 is at this port, and so on.
 const FIRST_PORT: u16 = 6_401;
@@ -523,6 +524,8 @@ fn nodes(authority: &Authority) -> Vec<Node> {
     );
     let node = |id| {
         Node::new(u64::from(id), ip(id), &peers, &secret).with(&[
+            "--outside-listen",
+            &format!("{}:{OUTSIDE_PORT}", ip(id)),
             "--tls-ca-cert-file",
             &ca,
             "--info-every-ms",

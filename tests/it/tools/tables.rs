@@ -35,7 +35,10 @@ fn every_setting_that_decides_something_is_changed_in_the_simulator() {
     for row in TABLE {
         let is_text = matches!(
             row.kind,
-            SettingValueKind::Text(_) | SettingValueKind::Program { .. } | SettingValueKind::Renamed
+            SettingValueKind::Text(_)
+                | SettingValueKind::Program { .. }
+                | SettingValueKind::Renamed
+                | SettingValueKind::Outside
         );
         assert!(
             is_text || operators.contains(&format!("{} {{", row.name)),

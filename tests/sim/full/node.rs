@@ -317,6 +317,8 @@ impl Machine {
         ServeConfig {
             node_id: self.id,
             listen,
+            outside_listen: None,
+            outside_address: None,
             proxy_listen: Some(SocketAddr::new(address(self.id), PORT + 1)),
             proxy_allow: None,
             http_listen: None,

@@ -3,6 +3,13 @@
 {{- $hasTls := (.Values.tls).existingSecret }}
 {{- $metrics := .Values.metrics | default dict }}
 {{- $taken := list "nodes" "nodes-pods" }}
+{{- $outsideGroups := (.Values.outside).groups | default dict }}
+{{- $unknown := $outsideGroups }}
+{{- range .Values.groups }}{{ $unknown = omit $unknown .name }}{{ end }}
+{{- if $unknown }}{{ fail (printf "outside.groups: there is no group %s" (keys $unknown | first)) }}{{ end }}
+{{- $addresses := (.Values.outside).nodes | default list }}
+{{- range $outsideGroups }}{{ $addresses = concat $addresses . }}{{ end }}
+{{- if ne (len $addresses) (len (uniq $addresses)) }}{{ fail "outside: two pods have the same address" }}{{ end }}
 {{- range .Values.groups }}
 {{- $component := include "cfgserver.component" .name }}
 {{- $own := list $component (printf "%s-pods" $component) }}
@@ -21,6 +28,10 @@
 {{- $name := include "cfgserver.name" $part }}
 {{- $pods := printf "%s-pods.%s" $name $names.domain }}
 {{- $config := $redis.config | default "" }}
+{{- $outside := get $outsideGroups .name | default list }}
+{{- if and $outside (lt (len $outside) (int $redis.replicas)) }}
+  {{- fail (printf "outside.groups.%s needs an address for each of its %d pods" .name (int $redis.replicas)) }}
+{{- end }}
 
 {{- $checksums := dict "checksum/config" (sha256sum $config) }}
 {{- /* A generated password never changes. A new password for the nodes needs no restart. */}}
@@ -53,6 +64,7 @@ data:
     {{- else }}
     port 6379
     {{- end }}
+{{- include "cfgserver.outsideServices" (list $part $outside 6379) }}
 {{ include "cfgserver.services" (list $part $podPorts (list (dict "name" "redis" "port" 6379 "targetPort" "primary"))) }}
 ---
 apiVersion: apps/v1
@@ -107,6 +119,9 @@ spec:
             {{- end }}
             {{- if not (kindIs "invalid" $redis.confirmingReplicas) }}
             - --set=confirming-replicas={{ int $redis.confirmingReplicas }}
+            {{- end }}
+            {{- range $ordinal, $address := $outside }}
+            - "--set=outside-addresses={{ $name }}-{{ $ordinal }}.{{ $pods }}:6379={{ $address }}"
             {{- end }}
             - --forget-after=30s
             - --primary-listen=:6380

@@ -12,7 +12,7 @@ spec:
   ingress:
     - from: [{podSelector: {{ toJson $own }}}]
     # A group's Service leads to port 6380. Sentinel clients connect to 26379 and 6379.
-    - ports: [{port: 6379}, {port: 6380}, {port: 26379}, {port: 9121}]
+    - ports: [{port: 6379}, {port: 6380}, {port: 26379}, {port: 9121}{{ if (.Values.outside).nodes }}, {port: 26380}{{ end }}]
       {{- if not (include "cfgserver.isOn" $policy.allowExternal) }}
       from:
         - podSelector: {matchLabels: { {{- $names.full }}-client: "true"}}

@@ -6,6 +6,10 @@
 {{- $auth := .Values.auth }}
 {{- $hasTls := (.Values.tls).existingSecret }}
 {{- $joining := $nodes.joining | default dict }}
+{{- $outside := (.Values.outside).nodes | default list }}
+{{- if and (or $outside (.Values.outside).groups) (ne (len $outside) (int $nodes.count)) }}
+  {{- fail (printf "outside.nodes needs an address for each of the %d nodes" (int $nodes.count)) }}
+{{- end }}
 
 {{- $installed := (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default dict }}
 {{- $peers := list }}
@@ -47,7 +51,12 @@ data:
     {{- else }}
     peers = "{{ join "," $peers }}"
     {{- end }}
+    {{- if $outside }}
+    outside-listen = "[::]:26380"
+    outside-address = "{{ index $outside $ordinal }}"
+    {{- end }}
   {{- end }}
+{{- include "cfgserver.outsideServices" (list $part $outside 26380) }}
 {{ include "cfgserver.services" (list $part (list (dict "name" "resp" "port" 26379)) (list (dict "name" "sentinel" "port" 26379) (dict "name" "http" "port" 9121))) }}
 ---
 apiVersion: apps/v1
@@ -62,7 +71,7 @@ spec:
   selector:
     matchLabels: {{- include "cfgserver.selector" $part | nindent 6 }}
   template:
-    {{- include "cfgserver.podMetadata" (list $part dict) | nindent 4 }}
+    {{- include "cfgserver.podMetadata" (list $part (empty $outside | ternary dict (dict "checksum/outside" (toJson $outside | sha256sum)))) | nindent 4 }}
     spec:
       {{- include "cfgserver.pod" $part | nindent 6 }}
       terminationGracePeriodSeconds: 10

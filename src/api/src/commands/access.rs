@@ -46,10 +46,12 @@ pub(super) enum Forbidden {
 
 impl Access {
     /// Creates the state of a new connection from `peer` to `local`.
-    pub(super) fn new(peer: &str, local: &str) -> Self {
+    pub(super) fn new(listener_mode: ListenerMode, peer: &str, local: &str) -> Self {
         let local = local.parse().unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
         Self {
-            is_local: peer.parse().is_ok_and(|peer| is_local_connection(peer, local)),
+            // A forwarded port looks like loopback.
+            is_local: listener_mode != ListenerMode::Outside
+                && peer.parse().is_ok_and(|peer| is_local_connection(peer, local)),
             ..Self::default()
         }
     }
@@ -125,6 +127,12 @@ impl Session {
             } else {
                 Ok(())
             };
+        }
+        if self.listener_mode() == ListenerMode::Outside {
+            let changes = matches!((spec.changes)(args), ChangeScope::Node | ChangeScope::Cluster);
+            if changes || spec.is_private || spec.name.starts_with("cfg|") {
+                return Err(Forbidden::Refused(Reply::error(errors::OUTSIDE_PORT)));
+            }
         }
         self.access.update(view);
         if !self.access.allowed.iter().any(|known| std::ptr::eq(*known, spec)) {

@@ -4,6 +4,7 @@
 //! replicated to the other nodes. The log level is local to one node.
 
 use bytes::Bytes;
+use cfgserver_model::parse_outside_address;
 use cfgserver_model::resp::{Reply, glob_matches};
 use cfgserver_model::runtime_settings::{RuntimeSetting, SentinelLogLevel};
 use cfgserver_protocol::Write;
@@ -29,6 +30,7 @@ enum Parameter {
     SentinelPass,
     LogLevel,
     ProtectLocal,
+    OutsideAddress,
 }
 
 /// The parameters, in Sentinel's order.
@@ -42,12 +44,15 @@ const PARAMETERS: [(&str, Parameter); 7] = [
     ("loglevel", Parameter::LogLevel),
 ];
 
-/// Sentinel has no such parameter, so only its exact name selects it.
-const PROTECT_LOCAL: (&str, Parameter) = ("protect-local", Parameter::ProtectLocal);
+/// Sentinel has no such parameters, so only their exact names select them.
+const EXTENSIONS: [(&str, Parameter); 2] = [
+    ("protect-local", Parameter::ProtectLocal),
+    ("outside-address", Parameter::OutsideAddress),
+];
 
 impl Parameter {
     fn parse(name: &[u8]) -> Option<Self> {
-        let mut parameters = PARAMETERS.into_iter().chain([PROTECT_LOCAL]);
+        let mut parameters = PARAMETERS.into_iter().chain(EXTENSIONS);
         let found = parameters.find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
         found.map(|(_, parameter)| parameter)
     }
@@ -82,7 +87,7 @@ fn get(view: &View<'_>, patterns: &[Bytes]) -> Reply {
     let mut found = Vec::new();
     for pattern in patterns {
         let pattern = pattern.to_ascii_lowercase();
-        let own = Some(PROTECT_LOCAL).filter(|(name, _)| pattern == name.as_bytes());
+        let own = EXTENSIONS.into_iter().filter(|(name, _)| pattern == name.as_bytes());
         for named in PARAMETERS.into_iter().chain(own) {
             if glob_matches(&pattern, named.0.as_bytes()) && !found.contains(&named) {
                 found.push(named);
@@ -101,6 +106,7 @@ fn value(view: &View<'_>, parameter: Parameter) -> String {
         Parameter::ResolveHostnames => yes_no(shared.resolve_hostnames),
         Parameter::AnnounceHostnames => yes_no(shared.announce_hostnames),
         Parameter::ProtectLocal => yes_no(shared.protect_local),
+        Parameter::OutsideAddress => shared.outside.get(&view.node.id).cloned().unwrap_or_default(),
         Parameter::AnnounceIp => announced.map(|announced| announced.host.clone()).unwrap_or_default(),
         Parameter::AnnouncePort => announced.map_or(0, |announced| announced.port).to_string(),
         Parameter::SentinelUser | Parameter::SentinelPass => String::new(),
@@ -144,6 +150,13 @@ fn parse_set(view: &View<'_>, args: &[Bytes]) -> Result<(Vec<SharedSetting>, Opt
             Parameter::ResolveHostnames => SharedSetting::ResolveHostnames(yes_no(value).ok_or_else(wrong)?),
             Parameter::AnnounceHostnames => SharedSetting::AnnounceHostnames(yes_no(value).ok_or_else(wrong)?),
             Parameter::ProtectLocal => SharedSetting::ProtectLocal(yes_no(value).ok_or_else(wrong)?),
+            Parameter::OutsideAddress => {
+                let address = match &*String::from_utf8_lossy(value) {
+                    "" => String::new(),
+                    text => parse_outside_address(text).map_err(errors::refused)?.to_string(),
+                };
+                SharedSetting::OutsideAddress { node, address }
+            }
             Parameter::AnnounceIp => {
                 let host = host(value).ok_or_else(wrong)?;
                 SharedSetting::AnnounceHost { node, host }

@@ -36,7 +36,7 @@ pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Ef
         }
         Err(AdmissionError::Error(refusal)) => Effect::Reply(refusal),
         Err(AdmissionError::Forbidden(spec, forbidden)) => {
-            let may_read = session.is_logged_in();
+            let may_read = session.is_logged_in() && session.listener_mode() != ListenerMode::Outside;
             let refusal = session.refuse(view, spec, forbidden);
             match super::proxies::note_refusal(session, view, &request.0).filter(|_| may_read) {
                 Some(noted) => Effect::then(noted, refusal),
@@ -113,6 +113,7 @@ pub(super) fn admit(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> R
     {
         return Err(AdmissionError::Error(match session.listener_mode() {
             ListenerMode::Default | ListenerMode::StrictSentinel => Reply::error(errors::PEERS_ONLY),
+            ListenerMode::Outside => Reply::error(errors::OUTSIDE_PORT),
             ListenerMode::LegacyProxy => errors::read_only_port(&view.node.listen),
         }));
     }

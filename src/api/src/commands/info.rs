@@ -201,7 +201,7 @@ fn sentinel(text: &mut InfoText, session: &Session, view: &View<'_>) {
     let layout = match listener_mode {
         ListenerMode::Default if session.reads_by_position() => InfoLayout::SentinelAwareProxies,
         ListenerMode::Default => InfoLayout::ByPosition,
-        ListenerMode::StrictSentinel => InfoLayout::Sentinel,
+        ListenerMode::StrictSentinel | ListenerMode::Outside => InfoLayout::Sentinel,
         ListenerMode::LegacyProxy => InfoLayout::SentinelAwareProxies,
     };
     let make = || {

@@ -71,6 +71,7 @@ pub(super) struct SentAddresses {
     uncompared: bool,
     /// The client accepts only IP addresses, not host names.
     by_address: bool,
+    is_outside: bool,
 }
 
 /// Tracking state of one group name that the client knows.
@@ -95,6 +96,7 @@ impl SentAddresses {
     pub(super) fn empty(listener_mode: ListenerMode) -> Self {
         Self {
             by_address: listener_mode == ListenerMode::LegacyProxy,
+            is_outside: listener_mode == ListenerMode::Outside,
             ..Self::default()
         }
     }
@@ -256,6 +258,8 @@ impl SentAddresses {
     fn naming(&self, state: &State) -> AnnounceMode {
         if self.by_address {
             AnnounceMode::Addresses
+        } else if self.is_outside {
+            state.header().shared.naming().outside()
         } else {
             state.header().shared.naming()
         }
@@ -324,6 +328,10 @@ impl SentAddresses {
         }
         let revision = self.base?;
         let group = state.group_named(name.as_str())?;
+        // A group keeps no history of its outside addresses.
+        if self.is_outside && group.version > revision && group.primary_changed_at() <= revision {
+            return None;
+        }
         let place = group.primary_endpoint_at(revision, self.naming(state))?;
         Some(SentEndpoint { revision, place })
     }

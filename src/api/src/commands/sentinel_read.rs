@@ -130,14 +130,18 @@ pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -
     )))
 }
 
-pub(super) fn sentinels(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+pub(super) fn sentinels(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let group = answering(view, &args[2])?;
     let entries = view.other_nodes().map(|(id, node)| {
         let peer = view.peer(*id);
+        let shared = &view.state.header().shared;
+        let outside = shared
+            .outside_address(*id)
+            .filter(|_| session.listener_mode() == ListenerMode::Outside);
         NodeEntry {
             id: *id,
             node,
-            announced: view.state.header().shared.announced_address(*id, node),
+            announced: outside.unwrap_or_else(|| shared.announced_address(*id, node)),
             down: view.peer_is_down(*id),
             contact_ms: peer.and_then(|peer| peer.contact_ms),
             leads: view.node.leader == Some(*id),

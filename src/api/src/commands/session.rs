@@ -92,7 +92,7 @@ impl Session {
         Self {
             listener_mode,
             id,
-            access: Access::new(&peer, &local),
+            access: Access::new(listener_mode, &peer, &local),
             peer,
             local,
             connected: now,
@@ -350,7 +350,7 @@ impl Session {
 
     /// Restores the state of a new connection, for RESET.
     pub(super) fn reset(&mut self) {
-        self.access = Access::new(&self.peer, &self.local);
+        self.access = Access::new(self.listener_mode, &self.peer, &self.local);
         self.protocol = Protocol::Resp2;
         self.name.clear();
         self.answers = ReplyMode::On;
@@ -420,7 +420,7 @@ impl Session {
     fn filter(&self) -> SwitchFilter {
         match self.listener_mode {
             ListenerMode::Default if self.subscribes_as_legacy_proxy() => SwitchFilter::BySignature,
-            ListenerMode::Default | ListenerMode::StrictSentinel => SwitchFilter::Nothing,
+            ListenerMode::Default | ListenerMode::StrictSentinel | ListenerMode::Outside => SwitchFilter::Nothing,
             ListenerMode::LegacyProxy => SwitchFilter::Always,
         }
     }

@@ -1,6 +1,7 @@
 //! Parses SENTINEL SET options into settings, driven by the settings table.
 
 use bytes::Bytes;
+use cfgserver_model::OutsideAddresses;
 use cfgserver_model::Setting;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind};
@@ -80,6 +81,11 @@ fn read<'a>(
                 return Err(errors::unknown_option("SET", option));
             };
             return Ok((rename(option, command, to)?, rest));
+        }
+        SettingValueKind::Outside if value.is_empty() => Setting::Outside(OutsideAddresses::default()),
+        SettingValueKind::Outside => {
+            let change = OutsideAddresses::parse(&String::from_utf8_lossy(value));
+            Setting::SomeOutside(change.map_err(|why| errors::refused(format!("{}: {why}", row.name)))?)
         }
         SettingValueKind::Automatic => match view {
             Some(view) => return maintenance::parse(view, option, values),

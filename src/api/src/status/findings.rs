@@ -211,6 +211,7 @@ impl<'a> GroupIssues<'a> {
         problems.extend(incidents(IncidentKind::RefusesNodes));
         problems.extend(incidents(IncidentKind::WritesToReplica));
         problems.extend(incidents(IncidentKind::LoopbackAddress));
+        problems.extend(incidents(IncidentKind::NoOutsideAddress));
         problems
     }
 

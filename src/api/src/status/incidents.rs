@@ -40,6 +40,7 @@ pub(super) enum IncidentKind {
     Unmanaged,
     UnsavedRole,
     LoopbackAddress,
+    NoOutsideAddress,
 }
 
 impl IncidentKind {
@@ -102,6 +103,10 @@ impl IncidentKind {
             Self::LoopbackAddress => (
                 "loopback-address",
                 ["is known by a loopback address", "are known by loopback addresses"],
+            ),
+            Self::NoOutsideAddress => (
+                "no-outside-address",
+                ["has no outside address", "have no outside address"],
             ),
             Self::MissingUsers => (
                 "missing-users",
@@ -202,6 +207,27 @@ impl<'a> Incident<'a> {
         }
         if let Some(text) = unknown_replica(sources, group, seen) {
             add(IncidentKind::UnknownReplica, None, text);
+        }
+        if !group.config.outside.is_empty() {
+            for address in group
+                .members
+                .keys()
+                .filter(|address| group.outside_address(**address).is_none())
+            {
+                let is_needed = *address == group.primary || group.successors().any(|other| other == *address);
+                let kind = if is_needed {
+                    IncidentKind::NoOutsideAddress
+                } else {
+                    IncidentKind::SuccessorDiffers
+                };
+                let setting = format!("outside-addresses={address}=HOST:PORT");
+                let text = format!(
+                    "of {name} has no outside address, so clients outside cannot reach it: cfgserver group set {} {}",
+                    shell::operand(name),
+                    shell::word(&setting)
+                );
+                add(kind, Some(*address), text);
+            }
         }
         if is_unmanaged(sources, group) {
             let text = format!(

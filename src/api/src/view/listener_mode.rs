@@ -12,4 +12,13 @@ pub enum ListenerMode {
     StrictSentinel,
     /// Every client is treated as a Sentinel-aware proxy and is read-only.
     LegacyProxy,
+    /// Like `StrictSentinel` with outside addresses. Every client is read-only, and none is local.
+    Outside,
+}
+
+impl ListenerMode {
+    /// Whether the port also serves other nodes and operators.
+    pub fn is_ordinary(self) -> bool {
+        matches!(self, Self::Default | Self::StrictSentinel)
+    }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use cfgserver_io::secret::Secret;
 use cfgserver_maintenance::fleet::may_be_in_file;
 use cfgserver_model::settings::{self, SettingSpec, SettingValueKind, TABLE};
-use cfgserver_model::{Address, Endpoint, Setting};
+use cfgserver_model::{Address, Endpoint, OutsideAddresses, Setting};
 use toml::de::{DeTable, DeValue};
 
 /// A key-value pair of a TOML table, with the key's position in the file.
@@ -120,10 +120,21 @@ pub(super) fn row(option: &str) -> Option<&'static SettingSpec> {
     settings::find(option.as_bytes())
 }
 
+const OUTSIDE_FORM: &str =
+    r#"expected the outside address of each instance: { "10.0.1.1:6379" = "db.example.com:7001" }"#;
+
 /// Parses the value of a group setting. Paths of password files are relative to `folder`.
 pub(super) fn read(row: &SettingSpec, value: &DeValue<'_>, folder: &Path) -> Result<Vec<Setting>, String> {
     if row.is_secret {
         return secret(row, value, folder).map(|setting| vec![setting]);
+    }
+    if let (SettingValueKind::Outside, DeValue::Table(pairs)) = (&row.kind, value) {
+        let mut addresses = OutsideAddresses::default();
+        for entry in entries(pairs) {
+            let outside = text(entry.value).filter(|outside| !outside.trim().is_empty());
+            addresses.add(entry.name, &outside.ok_or(OUTSIDE_FORM)?)?;
+        }
+        return Ok(vec![Setting::Outside(addresses)]);
     }
     if let SettingValueKind::Renamed = row.kind {
         let DeValue::Table(names) = value else {
@@ -164,6 +175,7 @@ pub(super) fn from_text(row: &SettingSpec, value: &str) -> Result<Setting, Strin
             let chosen = chosen.ok_or_else(|| format!("expected {}", known.join(" or ")))?;
             chosen.1.clone()
         }
+        SettingValueKind::Outside => return Err(OUTSIDE_FORM.to_owned()),
         SettingValueKind::Renamed | SettingValueKind::Program { .. } | SettingValueKind::Automatic => {
             return Err("cannot be set in a fleet file: use cfgserver group set GROUP KEY=VALUE".to_owned());
         }

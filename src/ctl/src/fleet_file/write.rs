@@ -306,9 +306,7 @@ pub(super) fn values(own: &SettingOverrides) -> TomlSettings {
     let value = |shown: SettingDisplayValue<'_>| match shown {
         SettingDisplayValue::Number(value) => toml_number(value),
         SettingDisplayValue::Text(text) => text.into(),
-        SettingDisplayValue::Renamed(names) => {
-            Value::from_iter(names.iter().map(|(command, to)| (command, to.as_str())))
-        }
+        SettingDisplayValue::Pairs(names) => Value::from_iter(names.iter().map(|(command, to)| (command, to.as_str()))),
         SettingDisplayValue::Automatic(automatic) => automatic.to_string().into(),
     };
     rows.map(|row| (row.name, value((row.value)(&config, Timestamp(0)))))
@@ -327,6 +325,7 @@ fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, TomlSettings>) -> TomlSet
         common.retain(|name, value| is_same(values.get(name), Some(value)));
     }
     common.retain(|name, _| fleet.redis_clusters.is_empty() || !RedisClusterConfig::SETTINGS.contains(name));
+    common.remove(settings::OUTSIDE.name);
     // As defaults, Sentinel's timings would override the cluster's initial ones for all other groups too.
     for row in settings::TIMINGS {
         common.retain(|name, value| *name != row.name || value.to_string() != row.default_value().to_string());

@@ -120,6 +120,17 @@ fn refuse_programs(draft: &mut FleetPlanDraft<'_>) {
     let fleet = &draft.request.fleet;
     let pools = fleet.pool_settings.iter().map(|(name, own)| (name.as_str(), own));
     for (of, own) in std::iter::once(("defaults", &fleet.defaults)).chain(pools) {
+        if own
+            .settings
+            .iter()
+            .any(|setting| settings::belongs_to_row(&settings::OUTSIDE, setting))
+        {
+            let line = format!(
+                "{} belongs to one group: set it in [groups.NAME]",
+                settings::OUTSIDE.name
+            );
+            draft.refuse(RefusalCode::Invalid, &[&of], vec![line]);
+        }
         let mut rows = own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !groups::may_be_in_file(row)) {
             let line = format!(

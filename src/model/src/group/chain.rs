@@ -33,7 +33,8 @@ impl Group {
         self.upstream(info) == Some(self.primary)
     }
 
-    fn upstream(&self, info: &InstanceInfo) -> Option<Address> {
+    /// Returns the instance that a replica is configured to replicate from.
+    pub fn upstream(&self, info: &InstanceInfo) -> Option<Address> {
         let named = || self.member_named(&HostName::new(&info.primary_host).ok()?, info.primary_port);
         info.primary.or_else(named).filter(|_| info.role == Role::Replica)
     }

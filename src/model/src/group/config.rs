@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AutoFailover, FailoverRegion, GroupMode, IdentityPolicy, Password, ReplicasListed, Timestamp, is_default};
+use crate::{
+    AutoFailover, FailoverRegion, GroupMode, IdentityPolicy, OutsideAddresses, Password, ReplicasListed, Timestamp,
+    is_default,
+};
 
 /// The settings of a group. The defaults are Sentinel's where Sentinel has the setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +76,8 @@ pub struct GroupConfig {
     /// Whether the nodes send `CONFIG REWRITE`. If not, another tool owns the instances' files.
     #[serde(skip_serializing_if = "is_true")]
     pub rewrites_config: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub outside: OutsideAddresses,
 }
 
 fn is_true(value: &bool) -> bool {
@@ -163,6 +168,7 @@ impl Default for GroupConfig {
             confirming_replicas: 0,
             busy_down_after_ms: 0,
             rewrites_config: true,
+            outside: OutsideAddresses::default(),
         }
     }
 }
@@ -224,4 +230,8 @@ pub enum Setting {
     BusyDownAfterMs(u64),
     /// `config-rewrite` (cfgserver extension)
     ConfigRewrite(bool),
+    /// `outside-addresses` (cfgserver extension): all of them, as a fleet file has them.
+    Outside(OutsideAddresses),
+    /// The same for some instances. The others keep theirs.
+    SomeOutside(OutsideAddresses),
 }

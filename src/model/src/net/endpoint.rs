@@ -12,6 +12,26 @@ pub enum AnnounceMode {
     Addresses,
     /// Host names, where instances have one.
     Names,
+    /// Outside addresses. An instance without one is advertised by its host name if `or_names`.
+    Outside { or_names: bool },
+}
+
+impl AnnounceMode {
+    /// Returns the mode of the outside port, if this is that of the ordinary one.
+    #[must_use]
+    pub fn outside(self) -> Self {
+        Self::Outside {
+            or_names: self.has_names(),
+        }
+    }
+
+    pub fn is_outside(self) -> bool {
+        matches!(self, Self::Outside { .. })
+    }
+
+    pub fn has_names(self) -> bool {
+        matches!(self, Self::Names | Self::Outside { or_names: true })
+    }
 }
 
 /// An instance as advertised to clients: by host name if it has one and names are enabled,

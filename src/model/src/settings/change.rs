@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use super::{
     ACCEPT_LOSS_AFTER, AUTH_PASS, AUTH_USER, BUSY_DOWN_AFTER, CLIENT_RECONFIG_SCRIPT, CONFIG_REWRITE,
     CONFIRMING_REPLICAS, DOWN_AFTER, FAILOVER, FAILOVER_REGION, FAILOVER_TIMEOUT, IDENTITY, MASK, MODE,
-    NOTIFICATION_SCRIPT, OTHER_AUTH_PASS, PARALLEL_SYNCS, QUORUM, REBOOT_DOWN_AFTER, REFUSED_AFTER, RENAME_COMMAND,
-    REPLICAS_LISTED, SettingDisplayValue, SettingSpec, SettingValueKind, TLS, TLS_NAME, find,
+    NOTIFICATION_SCRIPT, OTHER_AUTH_PASS, OUTSIDE, PARALLEL_SYNCS, QUORUM, REBOOT_DOWN_AFTER, REFUSED_AFTER,
+    RENAME_COMMAND, REPLICAS_LISTED, SettingDisplayValue, SettingSpec, SettingValueKind, TLS, TLS_NAME, find,
 };
 use crate::{GroupConfig, Setting, Timestamp};
 
@@ -49,17 +49,18 @@ macro_rules! table {
                 $(Setting::$change(_) => &$row,)*
                 $(Setting::$later_change(_) => &$later_row,)*
                 Setting::RenameCommand { .. } => &$renames,
+                Setting::SomeOutside(_) => &OUTSIDE,
                 // `Inherit` is built only from names in the table, so the fallback is never used.
                 Setting::Inherit(name) => find(name.as_bytes()).unwrap_or(&QUORUM),
             }
         }
 
-        /// Stores a setting's value in its field. Ignores command renames and `Inherit`.
+        /// Stores a setting's value in its field. Ignores partial changes and `Inherit`.
         fn replace(config: &mut GroupConfig, setting: &Setting) {
             match setting {
                 $(Setting::$change(value) => config.$field.clone_from(value),)*
                 $(Setting::$later_change(value) => config.$later_field.clone_from(value),)*
-                Setting::RenameCommand { .. } | Setting::Inherit(_) => {}
+                Setting::RenameCommand { .. } | Setting::SomeOutside(_) | Setting::Inherit(_) => {}
             }
         }
     };
@@ -90,6 +91,7 @@ table! {
     CONFIRMING_REPLICAS: ConfirmingReplicas(confirming_replicas),
     BUSY_DOWN_AFTER: BusyDownAfterMs(busy_down_after_ms),
     CONFIG_REWRITE: ConfigRewrite(rewrites_config),
+    OUTSIDE: Outside(outside),
 }
 
 /// Returns the settings in which `config` differs from the defaults.
@@ -147,6 +149,10 @@ pub fn apply(config: &mut GroupConfig, setting: &Setting) -> Option<String> {
         Setting::RenameCommand { command, to } => {
             rename(&mut config.renamed, command, to)?;
             Some(format!("{command} {to}"))
+        }
+        Setting::SomeOutside(change) => {
+            config.outside.update(change)?;
+            Some(change.to_string())
         }
         // `Inherit` has no value to store: `inherit` computes it from the inherited levels.
         Setting::Inherit(name) => find(name.as_bytes()).map(|_| INHERIT.to_owned()),

@@ -1,7 +1,7 @@
 //! Sample settings for tests, including those of other crates.
 
 use crate::settings::{SettingSpec, SettingValueKind, TABLE, apply};
-use crate::{AutoFailover, GroupConfig, Setting};
+use crate::{AutoFailover, GroupConfig, OutsideAddresses, Setting};
 
 /// A change to a value that is not the default.
 pub fn change_of(row: &SettingSpec) -> Setting {
@@ -15,6 +15,9 @@ pub fn change_of(row: &SettingSpec) -> Setting {
             command: "config".to_owned(),
             to: "hidden".to_owned(),
         },
+        SettingValueKind::Outside => {
+            Setting::Outside(OutsideAddresses::parse("redis:6379=db.example:7001").expect("a good value"))
+        }
         SettingValueKind::Automatic => Setting::Automatic(AutoFailover::Off),
     }
 }

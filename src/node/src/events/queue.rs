@@ -36,6 +36,8 @@ pub(super) struct Publication {
 
 /// The undelivered events of one subscriber.
 pub(super) struct Queue {
+    /// Whether the subscriber is a client of the outside port.
+    pub(super) is_outside: bool,
     bytes_max: usize,
     content: Mutex<EventQueueState>,
     /// Whether events were pushed since the last wake.
@@ -121,8 +123,9 @@ impl EventQueueState {
 }
 
 impl Queue {
-    pub(super) fn new(bytes_max: usize, thread_waker: Option<Arc<ThreadWaker>>) -> Self {
+    pub(super) fn new(bytes_max: usize, thread_waker: Option<Arc<ThreadWaker>>, is_outside: bool) -> Self {
         Self {
+            is_outside,
             bytes_max,
             content: Mutex::default(),
             has_new: AtomicBool::new(false),

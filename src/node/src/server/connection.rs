@@ -293,7 +293,7 @@ impl Connection {
 
     /// Whether a peer sent the request. The port for Sentinel-aware proxies accepts no peers.
     fn is_from_peer(&self, request: &Request) -> bool {
-        self.session.listener_mode() != ListenerMode::LegacyProxy && self.shared.peers.is_peer_request(request.name())
+        self.session.listener_mode().is_ordinary() && self.shared.peers.is_peer_request(request.name())
     }
 
     /// Whether buffered input is still decoded. This continues after a half-close, because the
@@ -578,7 +578,7 @@ impl Connection {
     fn update_subscription(&mut self) {
         let wants = self.session.subscribed() || self.requests.iter().any(subscribes);
         match (&self.subscription, wants) {
-            (None, true) => self.subscription = Some(self.shared.hub.subscribe()),
+            (None, true) => self.subscription = Some(self.shared.hub.subscribe_on(self.session.listener_mode())),
             (Some(_), false) => self.subscription = None,
             _ => {}
         }

@@ -109,7 +109,7 @@ fn register(
     listener_mode: ListenerMode,
     shared: &ServerState,
 ) -> Option<Registration> {
-    let kind = if listener_mode == ListenerMode::LegacyProxy {
+    let kind = if !listener_mode.is_ordinary() {
         ConnectionKind::Client
     } else if shared.peers.is_peer_request(request.name()) {
         ConnectionKind::Peer

@@ -480,6 +480,13 @@ fn header(found: &mut ChangeCollector, old: &StateHeader, new: &StateHeader, now
         object.text("announce-hostnames", before, after);
         let [before, after] = [&old.shared, shared].map(|shared| yes_no(shared.protect_local));
         object.text("protect-local", before, after);
+        for id in nodes.keys() {
+            let [before, after] =
+                [&old.shared, shared].map(|shared| shared.outside.get(id).cloned().unwrap_or_default());
+            found
+                .of(ObjectKind::Node, &name(id))
+                .text("outside-address", before, after);
+        }
         let ids: BTreeSet<&NodeId> = old.shared.announced.keys().chain(shared.announced.keys()).collect();
         for id in ids {
             let place = |announced: Option<&AnnouncedAddress>| match announced {

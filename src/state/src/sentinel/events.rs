@@ -1,5 +1,6 @@
 //! Renders events for Pub/Sub subscribers. All channel names and payload formats are defined here.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
@@ -103,9 +104,18 @@ pub struct StateTransition<'a> {
 struct EndpointLookup<'a> {
     around: Option<StateTransition<'a>>,
     group: Option<GroupId>,
+    is_outside: bool,
 }
 
 impl EndpointLookup<'_> {
+    /// Returns the outside host and port of a node, if they are to be published.
+    fn of_node(&self, my_id: &impl ToString) -> Option<(String, String)> {
+        let state = self.around.filter(|_| self.is_outside)?.after;
+        let my_id = my_id.to_string();
+        let (id, _) = state.nodes().iter().find(|(_, node)| *node.my_id.0 == my_id)?;
+        state.header().shared.outside_address(*id)
+    }
+
     fn of(&self, address: Address) -> Endpoint {
         self.by(address, |around| [around.after, around.before])
     }
@@ -118,6 +128,15 @@ impl EndpointLookup<'_> {
 
     /// Returns the endpoint with the host name from the first of `states` that has one.
     fn by(&self, address: Address, states: fn(StateTransition<'_>) -> [&State; 2]) -> Endpoint {
+        let outside = |around| {
+            let mut groups = states(around).into_iter().filter_map(|state| state.group(self.group?));
+            groups
+                .find(|group| group.members.contains_key(&address))?
+                .outside_address(address)
+        };
+        if let Some(outside) = self.around.filter(|_| self.is_outside).and_then(outside) {
+            return outside;
+        }
         let naming = |around: &StateTransition<'_>| around.after.header().shared.naming();
         let around = self.around.filter(|around| naming(around) == AnnounceMode::Names);
         let states = around.map(states);
@@ -132,17 +151,50 @@ impl EndpointLookup<'_> {
 
 /// Renders an event, identifying instances by IP address.
 pub fn render_event(event: &Event) -> RenderedEvent {
-    published(event, None)
+    published(event, None, false)
 }
 
 /// Renders an event, identifying instances by host name if `announce-hostnames` is on.
 pub fn render_event_with_hosts(event: &Event, around: StateTransition<'_>) -> RenderedEvent {
-    published(event, Some(around))
+    published(event, Some(around), false)
 }
 
-fn published(event: &Event, around: Option<StateTransition<'_>>) -> RenderedEvent {
+/// Renders the events of a transition for the outside port. A switch there is a change of the primary's outside address.
+pub fn render_outside_events(events: &[Event], around: StateTransition<'_>) -> Vec<RenderedEvent> {
+    let mut rendered: Vec<RenderedEvent> = events
+        .iter()
+        .map(|event| published(event, Some(around), true))
+        .collect();
+    rendered.retain(|event| event.switch.as_ref().is_none_or(|(from, to)| from != to));
+    let switched: BTreeSet<GroupId> = rendered
+        .iter()
+        .filter(|event| event.switch.is_some())
+        .filter_map(|event| event.group)
+        .collect();
+    let naming = around.after.header().shared.naming().outside();
+    for (id, group) in around.after.groups_changed_since(around.before) {
+        let (Some(before), Some(after)) = (around.before.group(id), group) else {
+            continue;
+        };
+        let from = before.primary_endpoint(naming);
+        let to = after.primary_endpoint(naming);
+        if from != to && !after.unproven && !switched.contains(&id) {
+            rendered.push(RenderedEvent::switch(
+                id,
+                &after.name,
+                Some(around.after.revision()),
+                from,
+                to,
+            ));
+        }
+    }
+    rendered
+}
+
+fn published(event: &Event, around: Option<StateTransition<'_>>, is_outside: bool) -> RenderedEvent {
     let places = EndpointLookup {
         around,
+        is_outside,
         group: event.group,
     };
     let (channel, mut payload) = render(&event.kind, &places);
@@ -231,10 +283,15 @@ fn render(kind: &EventKind, places: &EndpointLookup<'_>) -> (&'static str, Strin
             my_id,
             host,
             port,
-        } => (
-            "+sentinel-address-switch",
-            format!("{} ip {host} port {port} for {my_id}", InstanceDetails(primary, places)),
-        ),
+        } => {
+            let (host, port) = places
+                .of_node(my_id)
+                .unwrap_or_else(|| (host.to_string(), port.to_string()));
+            (
+                "+sentinel-address-switch",
+                format!("{} ip {host} port {port} for {my_id}", InstanceDetails(primary, places)),
+            )
+        }
         EventKind::LostWrites { instance, loss } => (
             "+lost-writes",
             format!("{} {}", InstanceDetails(instance, places), format_loss(loss)),
@@ -319,6 +376,9 @@ impl fmt::Display for InstanceDetails<'_> {
                 port,
                 primary,
             } => {
+                let (host, port) = places
+                    .of_node(my_id)
+                    .unwrap_or_else(|| (host.to_string(), port.to_string()));
                 write!(f, "sentinel {my_id} {host} {port}")?;
                 write!(f, " @ {group} {}", HostAndPort(&places.of(*primary)))
             }

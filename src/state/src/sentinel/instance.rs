@@ -124,7 +124,7 @@ impl PrimaryEntry<'_> {
             own.put(row.name, self.value(row), self.was_changed(row));
         }
         own.text("foreign-sentinels", &self.foreign_sentinels());
-        own.fields.host_name(self.group, self.group.primary);
+        own.fields.host_name(self.group, self.group.primary, self.naming);
         for row in settings::TABLE {
             if let MasterReplyPlacement::Last(name) = row.in_master {
                 own.put(name, self.value(row), self.was_changed(row));
@@ -257,8 +257,17 @@ impl ReplicaEntry<'_> {
     /// a bridge or a keeper is shown as replicating from the primary.
     fn primary_fields(&self, fields: &mut EntryFields, info: Option<&InstanceInfo>) {
         let group = self.group;
-        if info.is_some_and(|info| group.upstream_bridge(info).is_some() || group.replicates_from_keeper(info)) {
-            let place = group.primary_endpoint(self.naming);
+        let shown = |info: &InstanceInfo| {
+            if group.upstream_bridge(info).is_some() || group.replicates_from_keeper(info) {
+                return Some(group.primary_endpoint(self.naming));
+            }
+            if !self.naming.is_outside() {
+                return None;
+            }
+            let source = group.upstream(info)?;
+            group.outside_address(*group.other_addresses.get(&source).unwrap_or(&source))
+        };
+        if let Some(place) = info.and_then(shown) {
             fields.put("master-host", place.host());
             fields.put("master-port", place.address.port);
             return;
@@ -276,7 +285,7 @@ impl ReplicaEntry<'_> {
         fields.put("quarantine", self.member.quarantine.as_deref().unwrap_or_default());
         fields.put("not-promoted", fault.map_or("", |fault| fault));
         fields.put("last-error", self.sighting.map_or("", Sighting::last_error));
-        fields.host_name(self.group, self.address);
+        fields.host_name(self.group, self.address, self.naming);
         if self.sheds_reads {
             fields.put("sheds-reads", 1);
         }
@@ -390,8 +399,8 @@ impl EntryFields {
     }
 
     /// Writes the `host-name` and `address` fields, if the instance has a host name.
-    fn host_name(&mut self, group: &Group, address: Address) {
-        if let Some(host) = group.hosts.get(&address) {
+    fn host_name(&mut self, group: &Group, address: Address, naming: AnnounceMode) {
+        if let Some(host) = group.hosts.get(&address).filter(|_| !naming.is_outside()) {
             self.put("host-name", host.as_str());
             self.put("address", address.ip);
         }

@@ -83,6 +83,10 @@ fn setting(choices: &mut Choices<'_>) -> Setting {
             command: choices.text(4),
             to: choices.text(4),
         },
+        SettingValueKind::Outside => {
+            let text = format!("inside:{}=outside:{}", 1 + choices.below(3), 1 + choices.below(3));
+            Setting::SomeOutside(cfgserver_model::OutsideAddresses::parse(&text).unwrap_or_default())
+        }
         SettingValueKind::Automatic => Setting::Automatic(match choices.below(3) {
             0 => AutoFailover::On,
             1 => AutoFailover::Off,

@@ -61,6 +61,7 @@ const ADVICE = {
   'unsaved-role': why(),
   'password-ignored': why(),
   'would-refuse-clients': why(),
+  'no-outside-address': why(),
   'unknown-replica': why(),
   'second-master': why(),
   unmanaged: why(),

@@ -208,7 +208,7 @@ fn set(cluster: &mut FakeCluster, name: &str, option: &str, value: &str) {
         }
         SettingValueKind::Automatic if value == "off" => Setting::Automatic(AutoFailover::Off),
         SettingValueKind::Automatic => Setting::Automatic(AutoFailover::On),
-        SettingValueKind::Renamed => panic!("instances of scenarios know no other names"),
+        SettingValueKind::Renamed | SettingValueKind::Outside => panic!("instances of scenarios know no other names"),
     };
     put(cluster, name, setting);
 }

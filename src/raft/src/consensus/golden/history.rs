@@ -68,6 +68,16 @@ fn the_time_for_a_busy_primary_and_failed_rewrites_keep_their_bytes() {
     group.config.rewrites_config = false;
     group.failed_rewrites.insert(run_id('a'), error);
     group.is_supervised = true;
+    group.config.outside = cfgserver_model::OutsideAddresses::parse("redis:6379=db.example:7001").unwrap();
+    let outside = &group.config.outside;
+    let settings = [cfgserver_model::Setting::Outside, cfgserver_model::Setting::SomeOutside]
+        .map(|setting| setting(outside.clone()));
+    super::record(&mut book, "outside addresses", &settings.to_vec());
+    let of_node = cfgserver_state::SharedSetting::OutsideAddress {
+        node: 2,
+        address: "db.example:26380".to_owned(),
+    };
+    super::record(&mut book, "outside address of a node", &of_node);
     super::record(&mut book, "group", &group);
     book.close();
 }

@@ -414,6 +414,7 @@ pub(super) fn shared() -> SharedSettings {
         resolve_hostnames: true,
         announce_hostnames: true,
         protect_local: false,
+        outside: BTreeMap::new(),
         announced: BTreeMap::from([(
             2,
             AnnouncedAddress {

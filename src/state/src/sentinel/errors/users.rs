@@ -78,6 +78,8 @@ pub fn no_such_user(name: &[u8]) -> Reply {
 
 /// In protected mode: a remote client attempted a change without authenticating.
 pub const PROTECTED: &str = "NOAUTH Protected mode: connect from the node's own host, or authenticate.";
+pub const OUTSIDE_PORT: &str = "ERR This port (outside-listen) serves only lookups and subscriptions";
+
 pub const UNPROTECT_DENIED: &str = "NOPERM only a user who may run ACL SETUSER can turn protect-local off";
 
 /// With `protect-local`: a client attempted a change without authenticating.
