@@ -108,12 +108,7 @@ impl Core {
     }
 
     pub(crate) fn fact(&mut self, fact: Fact) {
-        match &fact {
-            Fact::Committed { command, .. } => self.decisions.add((self.now, command)),
-            Fact::OrderSent { address, order, .. } => self.decisions.add((self.now, address, order)),
-            Fact::VisitSent { order, .. } => self.decisions.add((self.now, order)),
-            _ => {}
-        }
+        self.decisions.add_decision(self.now, &fact);
         self.facts.push(fact);
     }
 

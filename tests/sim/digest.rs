@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Debug, Write};
 
+use crate::fact::Fact;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Digest(pub(crate) u64);
 
@@ -15,6 +17,16 @@ impl Digest {
     pub(crate) fn add_bytes(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+        }
+    }
+
+    /// Adds a committed entry or an order, and ignores other facts.
+    pub(crate) fn add_decision(&mut self, now: u64, fact: &Fact) {
+        match fact {
+            Fact::Committed { command, .. } => self.add((now, command)),
+            Fact::OrderSent { address, order, .. } => self.add((now, address, order)),
+            Fact::VisitSent { order, .. } => self.add((now, order)),
+            _ => {}
         }
     }
 

@@ -67,7 +67,7 @@ fn run(seed: u64, story: record::Story) -> Run {
         let (coverage, fingerprint) = world.map_or_else(Default::default, |mut world| {
             (
                 std::mem::take(&mut world.coverage),
-                vec![world.now(), world.ledger.digest()],
+                vec![world.decisions.0, world.now(), world.ledger.digest()],
             )
         });
         Run {

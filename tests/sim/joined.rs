@@ -111,7 +111,7 @@ fn run(seed: u64, story: Story) -> Run {
             symmetry::check(seed, &mut world.story)?;
             accidents::check(seed, &mut world)
         }),
-        fingerprint: vec![world.chance.next()],
+        fingerprint: vec![world.decisions.0, world.chance.next()],
         coverage: world.coverage,
         story: world.story.into_lines(),
     }

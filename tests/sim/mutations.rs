@@ -206,8 +206,30 @@ pub(crate) fn run(options: &Options, simulators: &[&Simulator]) -> ExitCode {
         all += u64::from(!caught.is_empty());
         found += u64::from(!caught.is_empty() && caught.iter().all(|caught| *caught));
     }
+    if let Some(mutation) = options.mutation {
+        simulators
+            .iter()
+            .for_each(|simulator| compare_digests(simulator, mutation));
+    }
     println!("{found} of {all} mutations found");
     ExitCode::from(u8::from(found < all || all == 0))
+}
+
+/// Prints how often `--digest` shows a mutation. A run that fails ends early, so only the others count.
+fn compare_digests(simulator: &Simulator, mutation: Mutation) {
+    const SEEDS: u64 = 20;
+    let differs = |seed: &u64| {
+        let [mutated, plain] = [Some(mutation), None].map(|mutation| {
+            enable_only(mutation);
+            (simulator.run)(*seed, crate::record::Story::default())
+        });
+        mutated.result.is_ok() && mutated.fingerprint.first() != plain.fingerprint.first()
+    };
+    println!(
+        "{}: {} of {SEEDS} seeds pass with another digest",
+        simulator.name,
+        (1..=SEEDS).filter(differs).count()
+    );
 }
 
 fn row(simulator: &Simulator, mutation: Mutation, limit: u64) -> bool {

@@ -90,7 +90,7 @@ fn finish(sim: &Sim) -> Run {
         world.spawned.clear();
         Run {
             result,
-            fingerprint: vec![world.chance.next()],
+            fingerprint: vec![world.decisions.0, world.chance.next()],
             coverage: std::mem::take(&mut world.coverage),
             story: std::mem::take(&mut world.story).into_lines(),
         }

@@ -25,15 +25,19 @@ pub(super) async fn store(board: Arc<Board>, handle: RaftHandle, address: String
         if board.state().header().shared.outside.get(&node) == Some(&address) {
             return;
         }
-        let settings = vec![SharedSetting::OutsideAddress {
-            node,
-            address: address.clone(),
-        }];
-        let why = match handle.write(Write::Command(Command::Share { settings })).await {
-            Ok(reply) => match reply.rejection() {
-                Some(rejection) => rejection.to_string(),
-                None => return,
-            },
+        let write = |address: String| {
+            let settings = vec![SharedSetting::OutsideAddress { node, address }];
+            handle.write(Write::Command(Command::Share { settings }))
+        };
+        let why = match write(address.clone()).await {
+            Ok(reply) => {
+                let Some(rejection) = reply.rejection() else { return };
+                // The node that still has the new address may be waiting for this one's former address.
+                if board.state().header().shared.outside.contains_key(&node) {
+                    _ = write(String::new()).await;
+                }
+                rejection.to_string()
+            }
             Err(error) => error.to_string(),
         };
         if why != last_refusal {

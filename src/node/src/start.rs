@@ -234,6 +234,11 @@ impl Node {
             listeners.push((port.listen()?.with_tls(&tls, TlsPolicy::Required), listener_mode));
         }
         if let Some(port) = ports.outside {
+            let policy = if config.tls.listen.is_some() {
+                TlsPolicy::Required
+            } else {
+                policy
+            };
             listeners.push((port.listen()?.with_tls(&tls, policy), ListenerMode::Outside));
         }
         if let Some(port) = ports.proxy {

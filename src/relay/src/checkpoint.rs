@@ -11,6 +11,10 @@ pub struct FillCheckpoint {
     pub began_ms: u64,
     /// Whether an unfinished fill came before this one.
     pub is_repeated: bool,
+    /// The number of keys on the decider and on the follower when the fill began.
+    pub sizes: [u64; 2],
+    /// Whether the follower had restarted without data, so that all its keys were new writes.
+    pub has_only_new_keys: bool,
     /// The keys before it are done. `None` at the beginning.
     pub position: Option<ScanPosition>,
 }
@@ -21,6 +25,4 @@ pub struct ScanPosition {
     pub finished_sides: usize,
     pub cursor: Bytes,
     pub listed: u64,
-    /// The number of keys on the decider and on the follower when the fill began.
-    pub sizes: [u64; 2],
 }

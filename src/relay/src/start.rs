@@ -283,7 +283,7 @@ impl StartPlan {
                 ids,
                 began_ms: now_ms,
                 is_repeated: unfinished.is_some(),
-                position: None,
+                ..FillCheckpoint::default()
             }),
             seen: first[decider].confirmed.min(former),
             losses,

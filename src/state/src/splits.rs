@@ -236,7 +236,8 @@ pub(super) fn cut_over(
 /// Returns the settings that a new half takes from its source group: credentials, connection settings and the protection of confirmed
 /// writes, unless the fleet file sets others for the new group in `own`.
 pub fn kept_settings(group: &Group, own: &SettingOverrides) -> Vec<&'static SettingSpec> {
-    const KEPT: [&str; 7] = [
+    const KEPT: [&str; 8] = [
+        "outside-addresses",
         "auth-user",
         "auth-pass",
         "other-auth-pass",

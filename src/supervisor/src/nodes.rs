@@ -10,7 +10,7 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::{Fields, Info, list};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::settings::{BUSY_DOWN_AFTER, CONFIRMING_REPLICAS};
+use cfgserver_model::settings::{BUSY_DOWN_AFTER, CONFIRMING_REPLICAS, OUTSIDE};
 use cfgserver_model::{HostPort, StartReport, StartRole};
 use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
@@ -31,9 +31,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(7);
 const CONTACT_MS_MAX: u64 = 1_000;
 const RESUBSCRIBE_MS: u64 = 250;
 
-/// Whether the nodes have accepted the `--set` of the time for a busy primary.
+/// Whether the nodes have accepted a `--set` without which Redis starts too.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum BusyTime {
+enum OptionalSetting {
     Untried,
     Refused,
     Applied,
@@ -41,6 +41,10 @@ enum BusyTime {
 
 fn is_busy_time((name, value): &(String, String)) -> bool {
     name.eq_ignore_ascii_case(BUSY_DOWN_AFTER.name) && value.parse::<u32>().is_ok()
+}
+
+fn is_outside_address((name, _): &(String, String)) -> bool {
+    name.eq_ignore_ascii_case(OUTSIDE.name)
 }
 
 /// Whether the nodes may refuse a `--set` until they know that the group is under `cfgserver run`. They do with `config-rewrite no`.
@@ -53,7 +57,7 @@ fn required_settings(config: &RunConfig) -> impl Iterator<Item = &str> {
     let required = config
         .settings
         .iter()
-        .filter(|setting| !is_busy_time(setting) && !may_need_supervision(setting));
+        .filter(|setting| !is_busy_time(setting) && !is_outside_address(setting) && !may_need_supervision(setting));
     required.flat_map(|(name, value)| [name.as_str(), value])
 }
 
@@ -70,7 +74,8 @@ pub(crate) struct Nodes<'a> {
     count: u64,
     /// Whether the nodes have denied `CFG START`.
     was_denied: bool,
-    busy_time: BusyTime,
+    busy_time: OptionalSetting,
+    outside: OptionalSetting,
     /// Whether every address refused the connection at the last query, so that no node is running.
     pub(crate) are_down: bool,
 }
@@ -85,7 +90,8 @@ impl<'a> Nodes<'a> {
             unreachable: None,
             count: 1,
             was_denied: false,
-            busy_time: BusyTime::Untried,
+            busy_time: OptionalSetting::Untried,
+            outside: OptionalSetting::Untried,
             are_down: false,
         }
     }
@@ -249,31 +255,58 @@ impl<'a> Nodes<'a> {
         if !words.is_empty() {
             self.set(&words).await.context("cannot apply --set")?;
         }
+        self.apply_optional_settings().await
+    }
+
+    pub(crate) async fn apply_optional_settings(&mut self) -> anyhow::Result<()> {
+        self.apply_outside_addresses().await?;
         self.apply_busy_time().await
+    }
+
+    /// The nodes refuse them until all are upgraded, and while another member has the address.
+    async fn apply_outside_addresses(&mut self) -> anyhow::Result<()> {
+        let config = self.config;
+        let given = config.settings.iter().filter(|setting| is_outside_address(setting));
+        let words: Vec<&str> = given.flat_map(|(name, value)| [name.as_str(), value]).collect();
+        if words.is_empty() || self.outside == OptionalSetting::Applied {
+            return Ok(());
+        }
+        match self
+            .change(&[&["SENTINEL", "SET", config.group.as_str()], &words[..]].concat())
+            .await?
+        {
+            Ok(_) => self.outside = OptionalSetting::Applied,
+            Err(refusal) if self.outside == OptionalSetting::Untried => {
+                warn!(target: LOG, "the nodes refuse the outside address, trying again until they accept it: {refusal}");
+                self.outside = OptionalSetting::Refused;
+            }
+            Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Applies a `--set` of the time for a busy primary, unless that is done. The chart always gives that setting, so Redis must also
     /// start beside nodes that refuse it until they are upgraded.
-    pub(crate) async fn apply_busy_time(&mut self) -> anyhow::Result<()> {
+    async fn apply_busy_time(&mut self) -> anyhow::Result<()> {
         let config = self.config;
         let given = config.settings.iter().rfind(|setting| is_busy_time(setting));
-        let Some((name, value)) = given.filter(|_| self.busy_time != BusyTime::Applied) else {
+        let Some((name, value)) = given.filter(|_| self.busy_time != OptionalSetting::Applied) else {
             return Ok(());
         };
         // Setting the value that is in force would only end the time in which the nodes can be rolled back.
         let present = self.setting(BUSY_DOWN_AFTER.name).await;
         if present.is_ok_and(|present| present.as_deref().unwrap_or("0") == value) {
-            self.busy_time = BusyTime::Applied;
+            self.busy_time = OptionalSetting::Applied;
             return Ok(());
         }
         match self
             .change(&["SENTINEL", "SET", config.group.as_str(), name, value])
             .await?
         {
-            Ok(_) => self.busy_time = BusyTime::Applied,
-            Err(refusal) if self.busy_time == BusyTime::Untried => {
+            Ok(_) => self.busy_time = OptionalSetting::Applied,
+            Err(refusal) if self.busy_time == OptionalSetting::Untried => {
                 warn!(target: LOG, "the nodes refuse {name}, trying again until they accept it: {refusal}");
-                self.busy_time = BusyTime::Refused;
+                self.busy_time = OptionalSetting::Refused;
             }
             Err(_) => {}
         }
@@ -352,7 +385,8 @@ impl<'a> Nodes<'a> {
             words.extend(["tls", "yes"]);
         }
         words.extend(required_settings(config));
-        self.busy_time = BusyTime::Untried;
+        self.busy_time = OptionalSetting::Untried;
+        self.outside = OptionalSetting::Untried;
         self.require(&words).await.context("cannot create the group")
     }
 

@@ -27,6 +27,7 @@ use super::node::{self, Machine};
 use super::scene::Moment;
 use super::story::Story;
 use crate::core::{Core, START};
+use crate::digest::Digest;
 use crate::fact::Fact;
 use crate::faults::Mode;
 use crate::invariants::{Invariants, Scene, lawful_wait_ms};
@@ -83,6 +84,7 @@ pub(crate) struct SimulatedCluster {
     pub(super) machines: Vec<Machine>,
     conditions: BTreeMap<NodeId, Condition>,
     instances: Instances,
+    pub(super) decisions: Digest,
     clients: Clients,
     pub(crate) ledger: Ledger,
     invariants: Invariants,
@@ -140,6 +142,7 @@ impl SimulatedCluster {
             machines: Vec::new(),
             conditions: BTreeMap::new(),
             instances,
+            decisions: Digest::default(),
             clients,
             ledger: Ledger::default(),
             invariants: Invariants::new(),
@@ -251,6 +254,7 @@ impl SimulatedCluster {
         self.coverage.merge(&self.instances.take_coverage());
         self.coverage.merge(&self.clients.take_coverage());
         for fact in committed.iter().chain(&sent).chain(&happened).chain(&told) {
+            self.decisions.add_decision(now, fact);
             if let Fact::OrderDone { order, .. } = fact {
                 self.coverage.mark(order_name(order));
             }

@@ -14,6 +14,7 @@ pub(super) fn check(seed: u64, first: &mut World) -> Result<(), String> {
     let mut world = World::new(Chance::new(seed).next(), std::mem::take(&mut first.story));
     world.coverage = std::mem::take(&mut first.coverage);
     let outcome = run(&mut world);
+    first.decisions.add(world.decisions);
     (first.story, first.coverage) = (world.story, world.coverage);
     outcome
 }

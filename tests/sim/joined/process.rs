@@ -169,9 +169,7 @@ impl Process {
         }
         if relay.wants_keys() && world.chance.permille(500) {
             let position = self.scan.get_or_insert_with(|| {
-                let resumed = relay
-                    .fill_checkpoint()
-                    .and_then(|checkpoint| checkpoint.position.clone());
+                let resumed = relay.fill_checkpoint().position.clone();
                 world.coverage.add("filling: resumed", u64::from(resumed.is_some()));
                 resumed.unwrap_or_default()
             });
@@ -212,6 +210,7 @@ impl Process {
         }
         relay.set_handover(world.wish.decider != decider);
         for order in relay.advance(world.now) {
+            world.decisions.add((world.now, &order));
             match order {
                 RelayOrder::Apply(side, batch) => {
                     let at = if side == RelaySide::Decider { decider } else { follower };
@@ -227,7 +226,7 @@ impl Process {
                 }
             }
         }
-        world.checkpoint = relay.fill_checkpoint().cloned();
+        world.checkpoint = Some(relay.fill_checkpoint().clone());
         let counts = relay.take_counts();
         world.coverage.add("write: replaced", counts.replaced);
         world.coverage.add("key: conflict", counts.conflicts.values().sum());
@@ -287,6 +286,7 @@ impl Process {
             world.tell(0, || {
                 format!("relay {} finds {found:?}, and plans {:?}", self.number, self.start)
             });
+            world.decisions.add((world.now, &self.start));
             match &self.start {
                 Some(start) => {
                     world.note_start(start, &found);

@@ -15,6 +15,7 @@ use super::process::Process;
 use super::restarts::Succession;
 use super::scripts::MARK;
 use super::server::{COMMAND_BYTES, Server, Words, words};
+use crate::digest::Digest;
 use crate::record::{Coverage, Story};
 
 const BEGIN_MS: u64 = 100_000;
@@ -121,6 +122,7 @@ pub(super) struct World {
     failure: Option<String>,
     pub(super) coverage: Coverage,
     pub(super) story: Story,
+    pub(super) decisions: Digest,
 }
 
 impl World {
@@ -154,6 +156,7 @@ impl World {
             failure: None,
             coverage: Coverage::default(),
             story,
+            decisions: Digest::default(),
         }
     }
 

@@ -95,6 +95,10 @@ impl InstanceConnection for Ordering {
             if !may_write(info) {
                 return Err(OrderError::LeaseLost);
             }
+            connection
+                .links
+                .sim
+                .with(|world| world.decisions.add((world.now, connection.address, requests)));
             let replies = connection.exchange(requests, limit).await;
             let Links { sim, node } = &connection.links;
             sim.may_fall(*node);

@@ -16,6 +16,7 @@ use super::node::{Context, NODES};
 use super::server::{Index, Peer, Server, Write};
 use super::slots::SlotLedger;
 use super::tasks::Task;
+use crate::digest::Digest;
 use crate::record::{Coverage, Story};
 
 /// The name of the Redis Cluster.
@@ -113,6 +114,7 @@ pub(super) struct World {
     pub(super) end: Option<Result<(), String>>,
     pub(super) coverage: Coverage,
     pub(super) story: Story,
+    pub(super) decisions: Digest,
 }
 
 impl World {
@@ -139,6 +141,7 @@ impl World {
             end: None,
             coverage: Coverage::default(),
             story,
+            decisions: Digest::default(),
         };
         world.tell("world", || format!("{setup:?}"));
         world.add_servers();
@@ -236,6 +239,7 @@ impl World {
     }
 
     pub(super) fn commit(&mut self, command: Command) -> WriteReply {
+        self.decisions.add((self.now, &command));
         self.tell("log", || in_words(&command));
         let state = Arc::make_mut(&mut self.state);
         let outcome = cfgserver_state::apply(state, &Entry::new(command, Timestamp(self.now))).outcome;

@@ -155,8 +155,8 @@ pub(super) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>
         .collect()
 }
 
-/// Finds a member by its id, its address or its host.
-fn named<'a>(members: &'a [Member], word: &str) -> anyhow::Result<&'a Member> {
+/// Finds a member by its id, its address or its host. `hint` ends the error if there is none.
+fn named<'a>(members: &'a [Member], word: &str, hint: &str) -> anyhow::Result<&'a Member> {
     let is_it = |member: &&Member| {
         let host = HostPort::parse_node(&member.address).map(|place| place.host);
         word.parse() == Ok(member.id) || member.address == word || host.is_ok_and(|host| host == word)
@@ -164,7 +164,7 @@ fn named<'a>(members: &'a [Member], word: &str) -> anyhow::Result<&'a Member> {
     match Vec::from_iter(members.iter().filter(is_it))[..] {
         [member] => Ok(member),
         [] => Err(refused(format!(
-            "there is no node {word}. To list the nodes: cfgserver node list"
+            "there is no node {word}. To list the nodes: cfgserver node list{hint}"
         ))),
         _ => Err(refused(format!("several nodes run on {word}: give an id"))),
     }
@@ -261,7 +261,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
 pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let members = members(nodes).await?;
-        let old @ Member { id, address, .. } = named(&members, &options.member)?;
+        let old @ Member { id, address, .. } = named(&members, &options.member, "")?;
         let others = without(nodes, &members, old)?;
         let change = options.change.begin(operator, &others);
         let subscribers = warn_of_subscribers(&others, *id).await;
@@ -284,13 +284,11 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
 pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let members = members(nodes).await?;
-        let old =
-            named(&members, &options.member).map_err(|fault| match fault.to_string().starts_with("there is no") {
-                true => refused(format!(
-                    "{fault}\nTo finish an interrupted replacement: cfgserver node add HOST"
-                )),
-                false => fault,
-            })?;
+        let old = named(
+            &members,
+            &options.member,
+            "\nTo finish an interrupted replacement: cfgserver node add HOST",
+        )?;
         let (others, old_id) = (without(nodes, &members, old)?, old.id.to_string());
         let change = options.change.begin(operator, &others);
         let address = options
@@ -520,7 +518,7 @@ fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>
 pub fn record_move(options: &MoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let (change, address) = (options.change.begin(operator, nodes), options.address.to_string());
     run_command(nodes, async {
-        let id = named(&members(nodes).await?, &options.member)?.id;
+        let id = named(&members(nodes).await?, &options.member, "")?.id;
         change.send(&["CFG", "NODE", "MOVE", &id.to_string(), &address]).await?;
         Ok(change.report(
             json!({ "id": id, "address": address }),
@@ -537,7 +535,7 @@ pub fn transfer(options: &TransferOptions, operator: &Operator, nodes: &ClusterC
         let mut to = options
             .member
             .as_ref()
-            .map(|word| named(&before, word).map(|member| member.id))
+            .map(|word| named(&before, word, "").map(|member| member.id))
             .transpose()?;
         let id = to.map(|id| id.to_string());
         change

@@ -271,11 +271,9 @@ impl Relay {
             self.to_follower.push(BatchStep::Run(RelaySignal::End.command()));
             write.keys().for_each(|key| self.expect_return(key, end));
         } else {
-            let is_replaced = write
-                .touches
-                .iter()
-                .all(|touch| self.has_follower_reset(touch, self.echoed, at_ms));
-            self.give_up(RelaySide::Decider, write.args.clone(), is_replaced);
+            self.give_up(RelaySide::Decider, write, |relay, touch| {
+                relay.has_follower_reset(touch, relay.echoed, at_ms)
+            });
         }
         write.keys().for_each(|key| self.unsettle(key));
     }

@@ -14,6 +14,7 @@ use super::outbox::QUEUED_MS_MAX;
 use crate::batch::KeyDump;
 use crate::checkpoint::{FillCheckpoint, ScanPosition};
 use crate::mark::FillMode;
+use crate::units::{StreamItem, StreamUnit};
 
 /// Enough for 300,000 small keys a second over a round trip of 100 ms.
 const REQUESTS_MAX: usize = 128;
@@ -37,7 +38,7 @@ struct Request {
 #[derive(Debug)]
 pub(super) struct Fill {
     checkpoint: FillCheckpoint,
-    pub(super) is_resumed: bool,
+    is_resumed: bool,
     is_scanned: bool,
     queue: VecDeque<Bytes>,
     asked: VecDeque<Request>,
@@ -105,12 +106,30 @@ impl Relay {
         mark.filling = mark.filling.max(FillMode::Yes);
         self.fill.is_scanned = false;
         self.fill.checkpoint.position = None;
+        self.fill.checkpoint.sizes[1] = self.fill.checkpoint.sizes[1].max(1);
         self.fill.pages.clear();
     }
 
-    /// Returns the progress of the running fill. Its scan begins there once the relay [wants keys](Self::wants_keys).
-    pub fn fill_checkpoint(&self) -> Option<&FillCheckpoint> {
-        (self.filling() != FillMode::No).then_some(&self.fill.checkpoint)
+    /// Returns the progress of the last fill, whose end the follower may not have got yet. Its scan begins there once the relay [wants keys](Self::wants_keys).
+    pub fn fill_checkpoint(&self) -> &FillCheckpoint {
+        &self.fill.checkpoint
+    }
+
+    /// Unsettles the keys that an earlier relay of this fill has copied over a write which it had not read yet.
+    pub(super) fn recheck_copies(&mut self, unit: &StreamUnit) {
+        if !self.fill.is_resumed || self.began_at.is_some() || unit.mark().is_none() {
+            return;
+        }
+        for item in &unit.items {
+            let key = match item {
+                StreamItem::Write(write) => &write.touches[0].key,
+                StreamItem::AmbiguousDeletion(key, _) | StreamItem::Expiry(key) => key,
+                _ => continue,
+            };
+            if self.flights.has(key, self.echoed) {
+                self.unsettle(key);
+            }
+        }
     }
 
     /// Whether a running fill can accept more scanned keys. It needs all keys of the decider, and

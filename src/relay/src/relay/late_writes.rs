@@ -42,7 +42,10 @@ impl Relay {
     pub(super) fn is_replaced(&self, touch: &KeyTouch, context: WriteContext) -> bool {
         self.rivals.get(&touch.key, context.seen).is_some_and(|rivals| {
             let last = rivals.last_reset_of(touch);
-            last != rivals.won && self.is_newer(last, context)
+            // The value may have moved to another key first.
+            let has_moved =
+                self.flights.is_linked_from(&touch.key, context.end) || self.is_newer(rivals.linked, context);
+            !has_moved && last != rivals.won && self.is_newer(last, context)
         })
     }
 

@@ -144,6 +144,7 @@ impl Relay {
         self.now_ms = now_ms;
         let mark = unit.mark().map(|mark| (mark.stamp, mark.applied, mark.filling));
         self.look_through(&unit);
+        self.recheck_copies(&unit);
         // A claim repeats the mark that it finds, whose offsets may be of an earlier stream.
         let batch = unit.mark().filter(|mark| mark.stamp.batch > 0);
         if let Some(mark) = batch.filter(|mark| mark.confirmed > self.first[0].applied) {
@@ -193,10 +194,8 @@ impl Relay {
         } else {
             flight.items.retain_mut(|item| self.keep_unbeaten(item, &mut beaten));
         }
-        // The last relay's fill may have copied a key over this write, and it names no key that it takes for quiet.
-        let may_be_hidden = self.fill.is_resumed && self.began_at.is_none();
         for item in &flight.items {
-            self.judge(item, was_sent || may_be_hidden);
+            self.judge(item, was_sent);
         }
         let linked = flight.writes().filter(|write| write.reach == WriteDependency::Linked);
         let linked = Vec::from_iter(linked.flat_map(WriteCommand::keys).cloned());
@@ -314,7 +313,12 @@ impl Relay {
     pub(super) fn has_follower_reset(&self, touch: &KeyTouch, since: u64, at_ms: u64) -> bool {
         self.flights.touched.get(&touch.key, since).is_some_and(|writes| {
             let last = writes.last_reset_of(touch);
-            last > since && self.follower_times.latest_ms(last).unwrap_or(self.now_ms) > at_ms
+            // A write that has no note yet is new, unless it has waited to be sent.
+            let is_later = self.follower_times.latest_ms(last).map_or(
+                last > self.sent || self.sent_old.get(&touch.key, last.saturating_sub(1)).is_none(),
+                |ms| ms > at_ms,
+            );
+            last > since && writes.linked <= since && is_later
         })
     }
 
@@ -348,10 +352,6 @@ impl Relay {
         }
         let beaten = write.filter(is_beaten).unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_beaten(touch));
-        let is_replaced = beaten
-            .touches
-            .iter()
-            .all(|touch| self.has_follower_reset(touch, older, at_ms));
         so_far.has_any = true;
         so_far.resets.extend(
             beaten
@@ -361,7 +361,9 @@ impl Relay {
                 .map(|touch| touch.key.clone()),
         );
         beaten.keys().for_each(|key| self.unsettle(key));
-        self.give_up(side, beaten.args, is_replaced);
+        self.give_up(side, &beaten, |relay, touch| {
+            relay.has_follower_reset(touch, older, at_ms)
+        });
         rest.map(|rest| *write = rest).is_some()
     }
 

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand};
 
@@ -176,19 +175,25 @@ impl Relay {
             .unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_lost(self, touch));
         lost.keys().for_each(|key| self.drop_write(key, context.end));
-        let is_missed = |touch: &KeyTouch| !self.is_replaced(touch, context);
-        let is_replaced = !lost.touches.iter().any(is_missed);
-        let missed = lost.filter(is_missed).unwrap_or(lost);
-        self.give_up(context.origin.side(), missed.args, is_replaced);
+        self.give_up(context.origin.side(), &lost, |relay, touch| {
+            relay.is_replaced(touch, context)
+        });
         rest
     }
 
-    /// Saves a dropped write of `side`. One that a later write has replaced is only counted: replaying it would restore an old value.
-    pub(super) fn give_up(&mut self, side: RelaySide, words: Vec<Bytes>, is_replaced: bool) {
-        if is_replaced {
-            self.counts.replaced += 1;
+    /// Saves a dropped write of `side`, except what a later write has replaced: replaying that would restore an old value.
+    pub(super) fn give_up(
+        &mut self,
+        side: RelaySide,
+        write: &WriteCommand,
+        is_replaced: impl Fn(&Self, &KeyTouch) -> bool,
+    ) {
+        let is_missed = |touch: &KeyTouch| !is_replaced(self, touch);
+        if write.touches.iter().any(is_missed) {
+            let missed = write.filter(is_missed).unwrap_or_else(|| write.clone());
+            self.orders.push(RelayOrder::Save(side, missed.args));
         } else {
-            self.orders.push(RelayOrder::Save(side, words));
+            self.counts.replaced += 1;
         }
     }
 

@@ -361,7 +361,7 @@ impl ProxyRegistry {
                 _ => None,
             });
         let deaf = self
-            .deaf_proxies(now)
+            .deaf_proxies(subscriptions::LISTED_MS, now)
             .into_iter()
             .map(|row| (row.address, ProxySilence::Unsubscribed(row.silent_ms)));
         silent.chain(deaf).collect()
@@ -533,7 +533,11 @@ impl ProxyRegistry {
                 unsubscribed: known.lacks_subscription(&subscribed),
                 ..known.row(state, now)
             })
-            .chain(self.deaf_proxies(now).into_iter().filter(|_| pool.is_none()))
+            .chain(
+                self.deaf_proxies(subscriptions::RESUBSCRIBE_MS, now)
+                    .into_iter()
+                    .filter(|_| pool.is_none()),
+            )
             .collect()
     }
 }

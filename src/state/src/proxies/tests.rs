@@ -656,7 +656,10 @@ fn a_bdrp_is_deaf_only_if_it_has_lost_its_node_and_stays_away() {
                 .iter()
                 .any(|row| row.state_label() == "unsubscribed");
             let blocks_moves = registry.unreachable(&BTreeSet::new(), now).contains_key("10.1.9.1");
-            assert_eq!((is_listed, blocks_moves), (expected, expected), "{story}, {now:?}");
+            assert_eq!(is_listed, expected, "{story}, {now:?}");
+            if now >= Instant(15_000) {
+                assert_eq!(blocks_moves, is_deaf, "{story}, {now:?}");
+            }
         }
         assert_eq!(registry.forget("10.1.9.1", Instant(40_000)), is_deaf, "{story}");
         assert!(registry.unreachable(&BTreeSet::new(), Instant(40_000)).is_empty());

@@ -211,6 +211,7 @@ fn a_promotion_by_hand_without_a_majority_serves_netease_and_clients_of_one_node
         Duration::from_secs(2),
         || ask_first_that_greets(&stage, "pool-one") == promoted && proxy.ready(),
     );
+    stage.groups[0].members[1].call(&["CONFIG", "REWRITE"]);
     stage.groups[0].members[1].kill();
     stage.groups[0].members[1].restart();
     wait_until("no process is proven", FAILOVER, || {

@@ -36,6 +36,15 @@ pub fn shows_replaced_primary(group: &Group, seen: &BTreeMap<Address, Sighting>)
     if primary.is_some_and(|primary| primary.primary_link_up && group.upstream_replica(primary).is_some()) {
         return true;
     }
+    let was_seen_promoted = |(address, member): (&Address, &Member)| {
+        !member.promoted
+            && member.quarantine.is_none()
+            && info(address).is_some()
+            && seen[address].continuity.promoted_at.is_some()
+    };
+    if primary.is_none() && group.replicas().any(was_seen_promoted) {
+        return true;
+    }
     // A replica that restarts as a master has the ids of a promoted one.
     let is_promoted = |member: &Member, info| !member.was_restarted(info) && has_replaced(group, member, info, primary);
     let mut replicas = group.replicas();
@@ -72,7 +81,14 @@ pub fn proven_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Opti
         }
     }
     masters.sort_unstable();
-    let (standing, best) = masters.pop()?;
+    let Some((standing, best)) = masters.pop() else {
+        // The switch was undone if even the successor replicates from the recorded primary again.
+        let follows = |info: &InstanceInfo| info.is_streaming() && group.replicates_from_primary(info);
+        let is_undone = group
+            .replicas()
+            .all(|(address, _)| seen.get(address).and_then(info_if_up).is_some_and(follows));
+        return is_undone.then_some(group.primary);
+    };
     masters
         .last()
         .is_none_or(|(rival, _)| *rival < standing)

@@ -8,7 +8,7 @@
 //! | `Empty` | no | after the wait, unless the keys still exist somewhere | yes |
 //! | `Stale`, `Unproven` | no | no | yes |
 //!
-//! Only run ids, replication ids, offsets and times are evidence. Key counts are compared in `facts/missing_keys.rs` alone.
+//! A grade rests on run ids, replication ids, offsets and times, and on the dropped keys that `facts/missing_keys.rs` finds.
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::facts::group::Facts;

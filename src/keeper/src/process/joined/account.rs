@@ -59,7 +59,11 @@ fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample 
 
 fn progress(checkpoint: &FillCheckpoint, now: Timestamp) -> SyncProgress {
     let position = checkpoint.position.clone().unwrap_or_default();
-    let total = position.listed.max(position.sizes.iter().sum());
+    // A follower that had keys is scanned after it has got the decider's.
+    let [decider, follower] = checkpoint.sizes;
+    let total = position
+        .listed
+        .max(decider + if follower > 0 { follower.max(decider) } else { 0 });
     let spent_ms = now.0.saturating_sub(checkpoint.began_ms);
     SyncProgress {
         keys: position.listed,
@@ -156,10 +160,10 @@ impl PairStats {
             running: 1,
             epoch: relay.epoch(),
             filling: u64::from(relay.filling() != FillMode::No),
-            sync: relay
-                .fill_checkpoint()
-                .map(|checkpoint| progress(checkpoint, now))
-                .unwrap_or_default(),
+            sync: match relay.filling() {
+                FillMode::No => SyncProgress::default(),
+                FillMode::Yes | FillMode::Saving => progress(relay.fill_checkpoint(), now),
+            },
             behind_ms: relay.lag_ms(),
             behind_bytes: relay.lag_bytes(),
             unsettled,

@@ -64,8 +64,6 @@ pub(super) struct ClaimedSide {
     pub(super) scripts: Vec<Bytes>,
     /// The primary's clock in Unix milliseconds, and the local instant of that reading.
     pub(super) time: (u64, Instant),
-    /// About how many keys it had. 0 only if none was of a client.
-    pub(super) keys: u64,
     pub(super) release: ServerRelease,
 }
 
@@ -75,8 +73,6 @@ pub(super) struct StartedRelay {
     pub(super) sides: [ClaimedSide; 2],
     /// The follower's unsettled keys.
     pub(super) unsettled_keys: Vec<Bytes>,
-    /// Whether the follower has restarted without data, so that all its keys are new writes.
-    pub(super) has_only_new_keys: bool,
     pub(super) stranded: Vec<Stranded>,
     pub(super) after_fork: Option<WritesAfterFork>,
     /// Losses that no relay will repair: stranded writes that an earlier start has saved, and those of unknown size.
@@ -159,7 +155,7 @@ pub(super) async fn start_relay(
             seen[side].found.stream_start = find_stream_start(keeper, &pair.sides[side], &own.found).await?;
         }
     }
-    let (start, [feed, other_feed]) = open_streams(keeper, pair, wish, checkpoint, &mut seen, number, gaps).await?;
+    let (mut start, [feed, other_feed]) = open_streams(keeper, pair, wish, checkpoint, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
     let begins_fill = start.marks[follower].filling != FillMode::No && !start.resumes_fill;
     let names = if seen[follower].found.has_unsettled_keys && !begins_fill {
@@ -233,17 +229,24 @@ pub(super) async fn start_relay(
     };
     let has_only_new_keys =
         *has_started_empty && !has_mark && seen[decider].found.mark.as_ref().is_some_and(has_lost_history);
+    if !start.resumes_fill {
+        // Clients may write between the look at a side and its flush.
+        let size = |side: usize| {
+            if seen[side].found.is_empty {
+                u64::from(start.flushes)
+            } else {
+                seen[side].info.keys.max(1)
+            }
+        };
+        start.checkpoint.sizes = [decider, follower].map(size);
+        start.checkpoint.has_only_new_keys = has_only_new_keys;
+    }
     let claimed = |side: usize, primary, feed, scripts| ClaimedSide {
         primary,
         feed,
         scripts,
         id: seen[side].found.history.id.clone(),
         time: times[side],
-        keys: if seen[side].found.is_empty {
-            u64::from(start.flushes)
-        } else {
-            seen[side].info.keys.max(1)
-        },
         release: seen[side].info.release.clone(),
     };
     let [one, other] = primaries;
@@ -259,7 +262,6 @@ pub(super) async fn start_relay(
         start,
         sides,
         unsettled_keys: names,
-        has_only_new_keys,
         stranded,
         after_fork,
         abandoned: abandoned.chain(unknown).collect(),

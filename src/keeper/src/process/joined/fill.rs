@@ -1,6 +1,6 @@
 //! Lists the keys for an initial sync, and saves the values that it would overwrite.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,8 +20,8 @@ use super::relay::RelaySession;
 const PAGE_KEYS: usize = 8_000;
 /// How long a write takes to reach the other side, beyond the relay's lag.
 const ARRIVAL_MS: DurationMs = 200;
-/// How the dump of a string begins.
-const STRING_DUMP: &[u8] = &[0];
+/// A key that is being written gets this many chances to be equal on both sides.
+const RECHECKS_MAX: usize = 3;
 
 /// The follower's digests of the values that the sync would overwrite, by key.
 type Overwritten = BTreeMap<Bytes, Bytes>;
@@ -31,14 +31,13 @@ impl KeyScanner<'_> {
         self.until(Relay::wants_keys).await;
         let mut both = self.connect().await?;
         let is_saving = lock(&self.shared.relay).filling() == FillMode::Saving;
-        let checkpoint = lock(&self.shared.relay).fill_checkpoint().cloned().unwrap_or_default();
+        let checkpoint = lock(&self.shared.relay).fill_checkpoint().clone();
         let mut position = checkpoint.position.unwrap_or_else(|| ScanPosition {
             cursor: arg(FIRST_CURSOR),
-            sizes: self.sizes,
             ..ScanPosition::default()
         });
-        let has_own_keys = position.sizes[1] > 0;
-        if has_own_keys && self.has_only_new_keys {
+        let has_own_keys = checkpoint.sizes[1] > 0;
+        if has_own_keys && checkpoint.has_only_new_keys && position.listed == 0 {
             self.keep_new_keys(&mut both).await?;
         }
         while position.finished_sides <= usize::from(has_own_keys) {
@@ -109,17 +108,21 @@ impl KeyScanner<'_> {
         keys: &[Bytes],
         is_for_absent: bool,
     ) -> Result<(), RelayStopReason> {
-        let before = overwritten(both, keys, is_for_absent).await?;
-        if before.is_empty() {
-            return Ok(());
-        }
+        let mut suspects = overwritten(both, keys, is_for_absent).await?;
         // A key also differs while a write to it is on its way.
-        let lag_ms = lock(&self.shared.relay).lag_ms();
-        tokio::time::sleep(Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE)).await;
-        let suspects: Vec<Bytes> = before.keys().cloned().collect();
-        let after = overwritten(both, &suspects, is_for_absent).await?;
-        let written: BTreeSet<&Bytes> = after.keys().filter(|key| before.get(*key) != after.get(*key)).collect();
-        let keys: Vec<&Bytes> = after.keys().collect();
+        for _ in 0..RECHECKS_MAX {
+            if suspects.is_empty() {
+                return Ok(());
+            }
+            let lag_ms = lock(&self.shared.relay).lag_ms();
+            tokio::time::sleep(Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE)).await;
+            let keys: Vec<Bytes> = suspects.keys().cloned().collect();
+            let before = std::mem::replace(&mut suspects, overwritten(both, &keys, is_for_absent).await?);
+            if suspects.iter().all(|(key, digest)| before.get(key) == Some(digest)) {
+                break;
+            }
+        }
+        let keys: Vec<&Bytes> = suspects.keys().collect();
         for keys in keys.chunks(COMPARED_KEYS) {
             let requests: Vec<_> = keys
                 .iter()
@@ -129,7 +132,7 @@ impl KeyScanner<'_> {
             let commands = keys
                 .iter()
                 .zip(replies.chunks(2))
-                .filter_map(|(key, replies)| saved_value(replies, written.contains(key))?.command(key))
+                .filter_map(|(key, replies)| saved_value(replies)?.command(key))
                 .collect();
             let RelaySession {
                 keeper, pair, account, ..
@@ -140,14 +143,11 @@ impl KeyScanner<'_> {
     }
 }
 
-/// Reads the replies to `DUMP` and `PEXPIRETIME`. A string that clients have just written is not saved: both sides get that write.
-fn saved_value(replies: &[Reply], was_written: bool) -> Option<KeyDump> {
+/// Reads the replies to `DUMP` and `PEXPIRETIME`.
+fn saved_value(replies: &[Reply]) -> Option<KeyDump> {
     let [Reply::Bulk(dump), Reply::Integer(at)] = replies else {
         return None;
     };
-    if was_written && dump.starts_with(STRING_DUMP) {
-        return None;
-    }
     Some(KeyDump::Dump {
         dump: dump.clone(),
         expires_ms: (*at).max(0).unsigned_abs(),
@@ -171,17 +171,4 @@ async fn overwritten(
     };
     let keys = by_digests(both, keys, is_replaced).await?;
     Ok(keys.into_iter().zip(digests).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn of_the_keys_that_are_being_written_only_collections_are_saved() {
-        let is_saved =
-            |dump: &str, was_written| saved_value(&[Reply::bulk(dump), Reply::Integer(-1)], was_written).is_some();
-        assert!(is_saved("\0text", false) && is_saved("\x10hash", true));
-        assert!(!is_saved("\0text", true));
-    }
 }

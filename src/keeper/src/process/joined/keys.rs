@@ -50,10 +50,6 @@ pub(super) struct KeyScanner<'a> {
     pub(super) shared: &'a SharedRelay,
     /// Index of the decider in the pair.
     pub(super) decider_index: usize,
-    /// The number of keys on the decider and on the follower when the relay started.
-    pub(super) sizes: [u64; 2],
-    /// Whether clients have written all keys of the follower since it restarted without data.
-    pub(super) has_only_new_keys: bool,
 }
 
 /// Connections to the decider and to the follower.

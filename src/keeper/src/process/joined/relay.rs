@@ -304,7 +304,6 @@ impl RelaySession<'_> {
             start,
             mut sides,
             unsettled_keys: names,
-            has_only_new_keys,
             stranded,
             after_fork,
             abandoned,
@@ -347,8 +346,6 @@ impl RelaySession<'_> {
             session: self,
             shared: &shared,
             decider_index: place,
-            sizes: [decider.claimed.keys, follower.claimed.keys],
-            has_only_new_keys,
         };
         let pump = RelayLoop {
             session: self,
@@ -371,8 +368,8 @@ impl RelaySession<'_> {
 
 impl Drop for RelayLoop<'_> {
     fn drop(&mut self) {
-        let checkpoint = lock(&self.shared.relay).fill_checkpoint().cloned();
-        *lock(self.session.checkpoint) = checkpoint;
+        let checkpoint = lock(&self.shared.relay).fill_checkpoint().clone();
+        *lock(self.session.checkpoint) = Some(checkpoint);
     }
 }
 

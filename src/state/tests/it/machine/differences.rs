@@ -86,8 +86,7 @@ fn a_name_that_was_monitored_again_elsewhere_meanwhile_is_a_difference() {
     assert_eq!(events[0].group, Some(world.group("g").id));
 }
 
-/// Found by the simulator, seed 3469: a client that knew the name from before it was removed was left with the address
-/// of then.
+/// A client may know the name from before it was removed, with another address.
 #[test]
 fn a_name_that_is_new_is_told_as_monitored() {
     let mut world = TestedState::with_group();
