@@ -31,6 +31,7 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, watch};
 use cfgserver_model::{DurationMs, GroupName, Instant};
 use cfgserver_redis::LinkError;
+use cfgserver_relay::FillCheckpoint;
 use cfgserver_state::keepers::{JoinedReport, KeeperAssignment, RelayPair, StreamCheckReport};
 use outdated::SavedFiles;
 use tracing::{info, warn};
@@ -71,6 +72,8 @@ impl RelayStopReason {
     }
 }
 
+type SharedCheckpoint = Arc<Mutex<Option<FillCheckpoint>>>;
+
 /// A pair assigned to this keeper, with its relay task and statistics.
 struct AssignedRelay {
     pair: watch::Sender<RelayPair>,
@@ -80,12 +83,14 @@ struct AssignedRelay {
 
 /// A keeper's state for joined pools: its relays, their statistics, and any running check.
 ///
-/// Locks nest only in this order: `given` or `earlier`, a relay's `pair` or state machine, its `account`.
+/// Locks nest only in this order: `given` or `earlier`, `checkpoints` or a relay's `pair` or state machine, its `account`.
 #[derive(Default)]
 pub(super) struct RelayRegistry {
     given: Mutex<BTreeMap<GroupName, AssignedRelay>>,
     /// Counters from relays that have moved to another keeper, by joined pool name.
     earlier: Mutex<BTreeMap<String, PairStats>>,
+    /// Where each pair's initial sync stands. It outlives the assignment, which the nodes withdraw during a stall of the link.
+    checkpoints: Mutex<BTreeMap<GroupName, SharedCheckpoint>>,
     /// Why notes cannot be published, by group.
     unnoted: Mutex<BTreeMap<GroupName, String>>,
     check: Mutex<Option<StreamCheckReport>>,
@@ -177,15 +182,23 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment, saved: &mut Save
             }
         }
         let pair = watch::Sender::new(pair.clone());
-        tasks.spawn_until_stopped("relay", keep_running(keeper.clone(), pair.subscribe(), account.clone()));
+        let checkpoint = lock(&work.checkpoints).entry(name.clone()).or_default().clone();
+        tasks.spawn_until_stopped(
+            "relay",
+            keep_running(keeper.clone(), pair.subscribe(), account.clone(), checkpoint),
+        );
         given.insert(name.clone(), AssignedRelay { pair, account, tasks });
     }
 }
 
 /// Runs the pair's relay, and restarts it with backoff whenever it stops.
-async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair>, account: Arc<Mutex<PairStats>>) {
+async fn keep_running(
+    keeper: Arc<Keeper>,
+    mut wanted: watch::Receiver<RelayPair>,
+    account: Arc<Mutex<PairStats>>,
+    checkpoint: SharedCheckpoint,
+) {
     let (mut gaps, mut pause) = (begin::HistoryGaps::default(), RETRY);
-    let checkpoint = Mutex::default();
     loop {
         let (pair, began_at) = (wanted.borrow_and_update().clone(), keeper.clock.now());
         let session = relay::RelaySession {

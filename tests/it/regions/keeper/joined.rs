@@ -165,6 +165,14 @@ fn an_initial_sync_resumes_after_a_broken_connection_and_is_reported_if_it_start
     let log = regions.keepers[NJ].folder.join("log");
     let logged = |text: &str| std::fs::read_to_string(&log).unwrap().matches(text).count();
     wait_until("it resumes", FAILOVER, || logged("resuming initial sync") > 0);
+    // As in a stall of the link, the nodes withdraw the relay from a keeper that is silent.
+    regions.keepers[NJ].process.as_mut().unwrap().freeze();
+    wait_until("the keeper is missed", FAILOVER, || !shows(&regions, "% done"));
+    let resumed = logged("resuming initial sync");
+    regions.keepers[NJ].process.as_mut().unwrap().thaw();
+    wait_until("it resumes again", FAILOVER, || {
+        logged("resuming initial sync") > resumed
+    });
     assert_eq!(logged("starting initial sync"), 1);
     assert!(!shows(&regions, "started over"));
 

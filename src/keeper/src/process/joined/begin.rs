@@ -33,6 +33,10 @@ const MAY_FLUSH_SCRIPT: &str =
 /// evicted mark.
 const EVICTED_MARK_MS: DurationMs = 3_000;
 
+/// How long a keeper waits before it starts another keeper's initial sync over. After a stall of the link the keepers return one by
+/// one, and the first may hold the assignment only for a moment.
+const FILL_HANDOVER_MS: DurationMs = 5_000;
+
 /// What has kept the last relays from resuming, and since when.
 #[derive(Default)]
 pub(super) struct HistoryGaps {
@@ -40,6 +44,7 @@ pub(super) struct HistoryGaps {
     streams: [Option<(String, Instant)>; 2],
     mark: Option<Instant>,
     archives: Option<Instant>,
+    checkpoint: Option<Instant>,
     /// The files of stranded writes from starts that have failed, perhaps after a first mark that hides where they were.
     stranded: Vec<SupersededWrites>,
 }
@@ -158,6 +163,14 @@ pub(super) async fn start_relay(
     let (mut start, [feed, other_feed]) = open_streams(keeper, pair, wish, checkpoint, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
     let begins_fill = start.marks[follower].filling != FillMode::No && !start.resumes_fill;
+    if begins_fill && start.checkpoint.is_repeated && checkpoint.is_none() {
+        let now = keeper.clock.now();
+        if now.since(*gaps.checkpoint.get_or_insert(now)) < FILL_HANDOVER_MS {
+            return Err(RelayStopReason::Fault(
+                "waiting for the keeper that began the initial sync".to_owned(),
+            ));
+        }
+    }
     let names = if seen[follower].found.has_unsettled_keys && !begins_fill {
         names(&mut primaries[follower]).await?
     } else {
