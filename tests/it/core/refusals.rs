@@ -48,14 +48,14 @@ fn missing_permissions_are_shown_before_a_planned_failover() {
     log_in(&cluster, "few");
     for node in 0..cluster.nodes.len() {
         wait_until("the missing permission is shown", SOON, || {
-            warning(&cluster, node).contains("CLIENT PAUSE (a switchover may lose")
+            warning(&cluster, node).contains("CLIENT PAUSE (a switchover needs")
         });
     }
     let leader = cluster.leader();
     wait_until("the leader has logged it", SOON, || {
         cluster.nodes[leader]
             .log_text()
-            .contains("CLIENT PAUSE (a switchover may lose")
+            .contains("CLIENT PAUSE (a switchover needs")
     });
     cluster.wait_healthy(&group);
     let answer = cluster.nodes[0].call(&["SENTINEL", "FAILOVER", "alpha"]);

@@ -32,7 +32,7 @@ impl Manual {
     fn read() -> Self {
         let mut manual = Self(TranscriptNode::new());
         let lines = rules();
-        assert_eq!(lines.len(), 5, "{lines:?}");
+        assert_eq!(lines.len(), 6, "{lines:?}");
         for line in &lines {
             assert_eq!(manual.ask(line), OK, "{line}");
         }

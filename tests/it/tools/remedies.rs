@@ -75,7 +75,7 @@ fn a_lone_instance_can_be_declared_intended() {
     let node = Node::alone(&lab);
     let redis = Redis::start(&lab, &[]);
     add(&node, &redis);
-    wait_for(&node, &["status"], 2, "--format toml > fleet.toml");
+    wait_for(&node, &["status"], 2, "--format toml > exported.toml");
     let file = lab.folder().join("fleet.toml");
     fs::write(&file, must(&node, &["export", "--format", "toml"])).unwrap();
     must(&node, &["apply", file.to_str().unwrap(), "--yes"]);
@@ -120,7 +120,7 @@ fn dry_runs_know_that_the_primary_may_not_hand_over() {
             .call(&["ACL", "SETUSER", "default", "-failover", "-client|pause"])
             .is_ok()
     );
-    add(&node, &primary);
+    must(&node, &["group", "add", "orders", &format!("{EAST}:{}", primary.port)]);
     wait_for(&node, &["switchover", "orders", "--dry-run"], 1, "+client|pause");
     wait_for(&node, &["drain", EAST, "--dry-run"], 1, "+client|pause");
 }
@@ -139,6 +139,7 @@ fn an_orderly_reboot_of_the_primary_leaves_no_report() {
     _ = group.members[0].try_call(&["SHUTDOWN"]);
     let next = group.members[1].port;
     cluster.wait_primary("orders", next);
+    group.members[0].kill();
     group.members[0].restart();
     group.wait_all_follow(next);
     let text = must(&cluster.nodes[0], &["lost"]);
@@ -156,6 +157,7 @@ fn an_emptied_redis_6_whose_keys_had_ttls_is_reported() {
     assert!(primary.call(&["SET", "cart", "1", "EX", "86400"]).is_ok());
     must(&node, &["group", "add", "orders", &primary.address().to_string()]);
     wait_for(&node, &["status"], 0, "OK");
+    primary.kill();
     primary.restart_empty();
     wait_for(&node, &["lost"], 0, "restarted without its keys");
 }

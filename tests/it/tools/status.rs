@@ -202,7 +202,7 @@ fn other_names(address: &str, instance: &Redis) {
 
 /// All about the group whose primary was replaced.
 fn one_group(address: &str, primary: &Redis) {
-    let (code, text) = status(address, &["sigma-server1"]);
+    let (code, text) = status(address, &["sigma-server1", "--full"]);
     assert!(
         code == 2 && text.starts_with("sigma-server1 NO REPLICA: "),
         "{code} {text}"

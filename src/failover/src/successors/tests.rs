@@ -118,7 +118,10 @@ fn a_difference_is_a_problem_only_if_the_present_clients_would_fail() {
 #[test]
 fn a_replica_with_more_or_with_unknown_settings_does_not_differ() {
     let primary = "maxmemory:1000 maxclients:100 databases:4 tls-port:1 module:name=vectorset";
-    for replica in ["maxmemory:9000 maxclients:900 databases:16 module:name=bf", ""] {
+    for replica in [
+        "maxmemory:9000 maxclients:900 databases:16 tls-port:1 module:name=bf",
+        "",
+    ] {
         assert_eq!(differences(primary, replica, 100), []);
     }
 }

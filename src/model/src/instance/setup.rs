@@ -126,7 +126,7 @@ impl InstanceSetup {
             databases: databases.and_then(|number| number.parse().ok()),
             min_replicas: min_replicas.and_then(|number| number.parse().ok()),
             // A build without TLS may lack the setting.
-            has_tls_port: databases.map(|_| tls_port.is_some_and(|port| port != "0")),
+            has_tls_port: tls_port.or(databases).map(|_| tls_port.is_some_and(|port| port != "0")),
             replicates_by_tls: tls_replication.map(|value| value == "yes"),
             demands_certificates: tls_auth_clients.map(|value| value == "yes"),
             is_unsupervised: value(10) == Some(""),

@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn a_command_is_named_with_what_is_lost_without_it() {
         let lost = [RequiredCommand::PAUSE, RequiredCommand::FAILOVER].map(|permission| lost(&permission));
-        let pause = "CLIENT PAUSE (a switchover may lose acknowledged writes)";
+        let pause = "CLIENT PAUSE (a switchover needs FAILOVER instead, and fails without both)";
         assert_eq!(lost, [pause, "FAILOVER"]);
     }
 

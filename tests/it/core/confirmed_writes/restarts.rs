@@ -295,7 +295,7 @@ fn status_names_a_member_that_cannot_save_its_fence() {
     assert!(replica.call(&["ACL", "SETUSER", "default", "-config|rewrite"]).is_ok());
     let node = add_with_setting(&lab, &group);
     let warning = format!("{} would not start fenced, because", address(replica.port));
-    let is_shown = || run(&node, &["status", GROUP]).1.contains(&warning);
+    let is_shown = || run(&node, &["status", GROUP, "--full"]).1.contains(&warning);
     wait_until("status warns", FAILOVER, is_shown);
     assert!(replica.call(&["ACL", "SETUSER", "default", "+@all"]).is_ok());
     assert!(replica.call(&["CONFIG", "REWRITE"]).is_ok());

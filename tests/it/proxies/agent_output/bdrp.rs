@@ -149,6 +149,10 @@ async fn a_proxy_that_overwrites_the_new_file_is_restarted_again() {
 #[tokio::test]
 async fn an_ipv6_primary_is_refused_without_blocking_other_servers() {
     let (folder, config) = folder_with();
+    folder.write(
+        "proxy.yml",
+        &TEMPLATE.replace("10.0.0.4:6379:1", "10.0.0.4:6379:1\n     10.0.0.5:6379:1"),
+    );
     let mut output = open(&config).await;
     let table = table(&[
         ("sigma-server1", "[::1]:6379", 2, &[]),

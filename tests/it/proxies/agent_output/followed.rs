@@ -393,7 +393,8 @@ async fn the_groups_of_a_netease_proxy_are_those_of_the_pool() {
 #[tokio::test]
 async fn bdrp_gets_a_new_server_together_with_its_replicas() {
     let folder = AgentFolder::new();
-    let template = "alpha:\n  listen: 127.0.0.1:33101\n  servers:\n   - one\n     10.0.0.1:6379:1\n";
+    let template =
+        "alpha:\n  listen: 127.0.0.1:33101\n  servers:\n   - one\n     10.0.0.1:6379:1\n     10.0.1.1:6379:1\n";
     folder.write("proxy.yml", template);
     let config = folder.config(
         "[proxy]\nkind = \"bdrp\"\ntemplate = \"proxy.yml\"\noutput = \"out.yml\"\nrestart = [\"./restart\", \"{file}\"]",

@@ -293,15 +293,12 @@ fn maintenance_stays_compatible() {
         "unbalanced",
         &["drain 127.0.0.2 --for 1h --full-copies --yes --reason test"],
     );
-    session.watch(
-        "drained",
-        &[
-            "changes --json",
-            "status --json",
-            "history b --json",
-            "drain 127.0.0.3 --for 1h --check --json",
-        ],
-    );
+    session.watch("drained", &["changes --json", "status --json", "history b --json"]);
+    // Without a successor there is no backlog to judge, but settings that cannot be read are that blocker too.
+    let permit = |rule| assert!(instances[0][1].call(&["ACL", "SETUSER", "default", rule]).is_ok());
+    permit("-config|get");
+    session.watch("drained", &["drain 127.0.0.3 --for 1h --check --json"]);
+    permit("+config|get");
     session.run(
         "drained",
         &[

@@ -214,6 +214,12 @@ impl ConstructedFleet {
             (sighting.ok_reply_at, sighting.link) = (died_at, LinkState::Disconnected);
             let since = died_at.plus(DOWN_AFTER_MS);
             sighting.verdict = Verdict::Down { since };
+            let info = self
+                .seen(group.name.as_str(), Role::Primary)
+                .last_info
+                .as_mut()
+                .unwrap();
+            Arc::make_mut(info).unresponsive_replicas = [lost].into();
         }
     }
 

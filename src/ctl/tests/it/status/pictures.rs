@@ -134,7 +134,10 @@ fn a_group_without_primary_is_the_worst_problem_and_says_why() {
         worst.text,
         "has had no primary for 12 s: primary 10.1.0.1:6401 is down; automatic failover is off"
     );
-    assert_eq!(status.problems[2].text, "down for 12 s: primary of orders-server001");
+    assert_eq!(
+        status.problems[2].text,
+        "down for 12 s: primary of orders-server001. Start it"
+    );
     assert_eq!(status.attention[0].name, "orders-server001");
 }
 
@@ -283,7 +286,8 @@ fn a_group_of_one_instance_is_well_only_if_the_fleet_file_wants_it_so() {
     assert_eq!(
         status.problems[0].text,
         "has no healthy replica and cannot fail over: no replica is known. Start one; if one is running, check its masterauth and the \
-         primary's protected-mode"
+         primary's protected-mode. If it is meant to be alone, declare that: cfgserver export --format toml > exported.toml, then \
+         cfgserver apply exported.toml"
     );
     assert_eq!((status.without_pool.ok, status.without_pool.one_copy), (1, 1));
 }
@@ -311,9 +315,12 @@ fn a_failed_node_is_a_problem_with_what_may_still_fail() {
         assert_eq!(status.problems[0].kind, "node-down");
         status.problems[0].text.clone()
     });
-    assert!(texts[0].ends_with("; the cluster can lose 1 more"), "{texts:?}");
     assert!(
-        texts[1].ends_with("; the cluster cannot tolerate another node failure"),
+        texts[0].ends_with("; the cluster can lose 1 more. Start it, or: cfgserver node replace 4"),
+        "{texts:?}"
+    );
+    assert!(
+        texts[1].contains("; the cluster cannot tolerate another node failure"),
         "{texts:?}"
     );
 }
@@ -440,7 +447,7 @@ fn an_upgrade_that_has_not_reached_every_node_is_shown_and_is_no_problem() {
 fn settings_that_hold_failovers_back_are_shown_and_are_no_problem() {
     let mut fleet = fleet();
     for group in ["orders-server001", "orders-server002"] {
-        fleet.set(group, Setting::Mode(GroupMode::Observe));
+        fleet.set(group, Setting::Automatic(AutoFailover::Off));
     }
     let status = fleet.status();
     assert_eq!(status.health, Health::Ok);
@@ -452,6 +459,13 @@ fn settings_that_hold_failovers_back_are_shown_and_are_no_problem() {
         (status.health, status.problems[0].kind.as_str()),
         (Health::Degraded, "quorum-too-high")
     );
+}
+
+#[test]
+fn an_observed_group_without_sentinels_is_a_problem() {
+    let mut fleet = fleet();
+    fleet.set("orders-server001", Setting::Mode(GroupMode::Observe));
+    assert_eq!(fleet.status().problems[0].kind, "unmanaged");
 }
 
 #[test]

@@ -150,8 +150,8 @@ async fn a_renamed_command_is_refused_like_a_forbidden_one() {
 
 #[tokio::test]
 async fn an_instance_that_is_busy_or_has_no_failover_refuses_nothing() {
-    // PING and five times CONFIG GET come before it.
-    const MULTI: usize = 6;
+    // PING and a CONFIG GET for each setting come before it.
+    const MULTI: usize = 1 + cfgserver_model::InstanceSetup::NAMES.len();
     const LAST_TRIAL: usize = MULTI + 12;
     let answer = |text: &str| Deed::Say(format!("{text}\r\n"));
     let loading = FakeRedis::start(move |_, number, name| match (number, name) {

@@ -377,7 +377,11 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::Set {
             name: name("orders"),
-            settings: vec![Setting::BusyDownAfterMs(30_000), Setting::ConfigRewrite(false)],
+            settings: vec![
+                Setting::BusyDownAfterMs(30_000),
+                Setting::ConfigRewrite(false),
+                Setting::Outside(cfgserver_model::OutsideAddresses::default()),
+            ],
         },
         Command::Rewritten {
             group,

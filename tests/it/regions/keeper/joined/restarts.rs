@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cfgserver_test_support::{FAILOVER, Lab, Redis, SOON, holds_for, wait_for, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, Redis, SOON, holds_for, wait_until};
 
 use super::regions::{BJ, NJ, Regions};
 
@@ -289,7 +289,7 @@ fn a_primary_that_restarts_from_an_outdated_append_only_file_gets_its_writes_bac
 }
 
 #[test]
-fn a_stranded_write_that_loses_to_a_newer_one_is_saved_under_its_own_group() {
+fn a_stranded_write_that_loses_to_a_newer_one_is_only_counted() {
     for (side, group) in [(BJ, "carts-bj-s1"), (NJ, "carts-nj-s1")] {
         let Some(lab) = Lab::open() else { return };
         let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
@@ -307,10 +307,10 @@ fn a_stranded_write_that_loses_to_a_newer_one_is_saved_under_its_own_group() {
             regions.call(side, &["SET", "last", "newer"]).is_ok()
         });
         regions.mend();
-        let lost = wait_for("it is listed", FAILOVER, || {
-            regions.row()["lost"][0]["group"].as_str().map(str::to_owned)
+        wait_until("it is counted", FAILOVER, || {
+            regions.row()["replaced"].as_u64() >= Some(1)
         });
-        assert_eq!(lost, group);
+        assert!(regions.row()["lost"].is_null(), "{group}: {}", regions.row());
         regions.wait_equal();
         assert_eq!(regions.get(1 - side, "last"), "newer");
     }
@@ -341,10 +341,8 @@ fn a_write_that_is_sent_back_after_its_key_was_written_again_is_only_counted() {
     regions.expect(&["lost"], 0, "No lost writes");
 }
 
-/// `lost` should list nothing when every write has come back. But the nodes report what one group has lost, at the moment of the
-/// restart, and the relay cannot tell them that no write was missing from both the other region and the keepers.
 #[test]
-fn expected_failure_a_restart_is_listed_as_an_unknown_loss_although_all_writes_come_back() {
+fn a_restart_whose_writes_all_come_back_is_not_listed() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
     regions.wait_running();
@@ -357,8 +355,8 @@ fn expected_failure_a_restart_is_listed_as_an_unknown_loss_although_all_writes_c
     regions.instances[BJ][0].kill();
     regions.instances[BJ][0].restart_empty();
     wait_until("it is back", FAILOVER, || regions.get(BJ, "cart") == "a book");
-    wait_until("a loss is listed; if not, this no longer fails", FAILOVER, || {
-        regions.run(&["lost"]).1.contains("what was lost is unknown")
+    holds_for("nothing is listed", Duration::from_secs(2), || {
+        regions.run(&["lost"]).1.contains("No lost writes")
     });
 }
 
