@@ -10,8 +10,10 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::Fields;
 use cfgserver_client::terminal::{confirm, say};
 use cfgserver_io::clock::Clock;
+use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size, format_duration, shell};
 use cfgserver_model::{DurationMs, HostPort};
+use cfgserver_state::proxies::UNSUBSCRIBED_STATE;
 use cfgserver_state::sentinel::errors::{ErrorReplyKind, FAILOVER_IN_PROGRESS, split_code};
 use clap::Args;
 use serde_json::json;
@@ -179,7 +181,7 @@ impl Failover<'_> {
 
     /// Replaces a primary that seems healthy, without losing writes.
     async fn switch_over(&self, group: &GroupStatus) -> anyhow::Result<u8> {
-        let warnings = self.warn_of_rejoining(group);
+        let warnings = self.warn_of_rejoining(group) + self.warn_of_deaf_proxies().await;
         if self.options.check {
             // A real run just tries, because the permission may have been granted since the last check.
             if !group.cannot_switch_over.is_empty() {
@@ -340,6 +342,24 @@ impl Failover<'_> {
             ));
         }
         faulty.len()
+    }
+
+    /// Names the proxies that would miss the switch, and returns their number. A user who may not list proxies can still switch over.
+    async fn warn_of_deaf_proxies(&self) -> usize {
+        let Ok(Ok(Reply::Array(proxies))) = self.nodes.query(&["CFG", "PROXIES"]).await else {
+            return 0;
+        };
+        let hosts: Vec<&str> = proxies
+            .iter()
+            .filter(|proxy| proxy.value("state").and_then(Reply::as_text) == Some(UNSUBSCRIBED_STATE))
+            .filter_map(|proxy| proxy.value("address")?.as_text())
+            .collect();
+        for host in &hosts {
+            self.nodes.print_error(&format!(
+                "Warning: BDRP on {host} is subscribed to no node, and would stay with the old primary. Restart it."
+            ));
+        }
+        hosts.len()
     }
 
     /// Prints text for a person. With `--json` it goes to standard error, so that the output stays one document.

@@ -259,6 +259,10 @@ fn a_drain_and_a_removal_name_the_subscribers_of_a_node_even_if_it_has_died_as_t
         let text = run(&["node", verb, &id, "--dry-run"]);
         assert!(names_both(&text) && text.contains("-A and -S"), "{text}");
     }
+    wait_until("a switchover names the deaf proxy", 3 * SOON, || {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        run(&["switchover", NAMES[0], "--dry-run"]).contains("BDRP on 127.0.0.1 is subscribed to no node")
+    });
 }
 
 fn wait_many_beats(stage: &Stage, proxy: &Proxy, since: std::time::Instant) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Group, InstanceInfo, Lineage, Member, Role, Sighting, Verdict};
+use cfgserver_model::{Address, Group, InstanceInfo, Lineage, Member, Role, Sighting, StaleReason, Verdict};
 
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::{FormerStream, History, Kinship};
@@ -71,7 +71,10 @@ pub fn proven_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Opti
         let Some(info) = sighting.last_info.as_deref().filter(|info| info.role == Role::Primary) else {
             continue;
         };
-        let was_in_sync = member.run_id.as_ref() == Some(&info.run_id) && member.synced;
+        // The last leader may have recorded the new process of a replica that restarted as a master.
+        let started_as_master = *address != group.primary
+            && (member.old == Some(StaleReason::Restarted) || sighting.continuity.streamed.is_some());
+        let was_in_sync = member.run_id.as_ref() == Some(&info.run_id) && member.synced && !started_as_master;
         if was_in_sync || sighting.continuity.promoted_at.is_some() {
             let is_up = sighting.verdict == Verdict::Up;
             // A successor that dies stays the primary, as any dead primary does.
@@ -175,4 +178,38 @@ pub(crate) fn is_behind_keeper(facts: &Facts<'_>, master: Address) -> bool {
         return false;
     };
     fleet.region(keeper) == fleet.region(master) && fleet.are_apart(master, group.primary)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+
+    use super::*;
+
+    #[test]
+    fn a_replica_that_restarted_as_a_master_is_not_proven_although_its_process_is_on_record() {
+        let proven = |old: Option<StaleReason>, streamed: Option<&str>| {
+            let mut group = group();
+            group.members.insert(
+                ADDRESSES[1],
+                Member {
+                    old,
+                    synced: true,
+                    ..member("b")
+                },
+            );
+            let mut sighting = Sighting {
+                verdict: Verdict::Up,
+                last_info: Some(Arc::new(healthy_info("b", Role::Primary))),
+                ..Sighting::default()
+            };
+            sighting.continuity.streamed = streamed.map(Arc::from);
+            proven_primary(&group, &BTreeMap::from([(ADDRESSES[1], sighting)]))
+        };
+        assert_eq!(proven(None, None), Some(ADDRESSES[1]));
+        assert_eq!(proven(Some(StaleReason::Restarted), None), None);
+        assert_eq!(proven(None, Some("data")), None);
+    }
 }
