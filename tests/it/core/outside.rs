@@ -85,6 +85,11 @@ fn the_outside_port_has_outside_addresses_in_replies_and_events() {
     node.apply_fleet(&exported);
     node.apply_fleet(&exported.replace(":7002", ":7003"));
     events.wait("+switch-master", "alpha 192.0.2.1 7002 192.0.2.1 7003", SOON);
+
+    assert!(node.call(&["SENTINEL", "CONFIG", "SET", "outside-address", ""]).is_ok());
+    wait_until("status names the node", SOON, || {
+        node.run(&["status"]).1.contains("1 node has no outside address")
+    });
 }
 
 #[test]

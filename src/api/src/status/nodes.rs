@@ -95,6 +95,30 @@ pub(super) fn unprotected(sources: &StatusInput<'_>) -> Option<Finding> {
     finding("protection-differs", "node", open.iter(), text, brief)
 }
 
+/// Reports the nodes that clients outside cannot reach. node-redis replaces its configured nodes with those that it discovers.
+pub(super) fn without_outside_address(sources: &StatusInput<'_>) -> Option<Finding> {
+    let state = sources.state;
+    if state.nodes().len() < 2 || state.groups().all(|group| group.config.outside.is_empty()) {
+        return None;
+    }
+    let known = &state.header().shared.outside;
+    let lacking: Vec<NodeId> = state
+        .nodes()
+        .keys()
+        .copied()
+        .filter(|id| !known.contains_key(id))
+        .collect();
+    let text = "cannot be found by clients outside: give each node outside-listen, and an outside-address of its own";
+    let brief = |number| format!("{} no outside address", count_have(number, "node"));
+    finding(
+        "no-outside-node-address",
+        "node",
+        lacking.iter(),
+        text.to_owned(),
+        brief,
+    )
+}
+
 /// Whether the disk of this node has too little free space.
 pub(super) fn is_short_of_space(node: &NodeStatus) -> bool {
     node.lacks_room || node.disk_free.is_some_and(|bytes| bytes < DISK_FREE_MIN)

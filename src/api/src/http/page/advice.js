@@ -62,6 +62,7 @@ const ADVICE = {
   'password-ignored': why(),
   'would-refuse-clients': why(),
   'no-outside-address': why(),
+  'no-outside-node-address': [details('Give each node an outside-address of its own'), NODES],
   'unknown-replica': why(),
   'second-master': why(),
   unmanaged: why(),

@@ -60,6 +60,17 @@ fn append(table: &mut InlineTable, name: &str, mut value: Value) {
 
 /// Replaces a value, keeping its comment and quoting style.
 pub(super) fn replace(item: &mut Item, value: Value) {
+    if let Item::Table(section) = item
+        && let Value::InlineTable(entries) = &value
+    {
+        for key in keys(section).iter().filter(|key| !entries.contains_key(key)) {
+            remove_key(item, key);
+        }
+        for (key, entry) in entries {
+            set(item, key, entry.clone());
+        }
+        return;
+    }
     match item.as_value_mut() {
         Some(old) => replace_value(old, value),
         None => *item = Item::Value(value),
@@ -322,5 +333,18 @@ pub(super) fn arrange_sections(sections: &mut ArrayOfTables, order: Vec<ListSlot
             ListSlot::New(value) => value.as_inline_table().cloned().map(InlineTable::into_table),
         };
         table.into_iter().for_each(|table| sections.push(table));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use toml_edit::{DocumentMut, TomlError};
+
+    #[test]
+    fn a_section_that_gets_other_entries_keeps_its_comments() -> Result<(), TomlError> {
+        let mut file: DocumentMut = "[map]\n# first\na = \"1\" # rule 7\nb = \"2\"\n".parse()?;
+        super::replace(&mut file["map"], "{ a = \"3\" }".parse()?);
+        assert_eq!(file.to_string(), "[map]\n# first\na = \"3\" # rule 7\n");
+        Ok(())
     }
 }
