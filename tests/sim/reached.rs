@@ -24,7 +24,7 @@ const UNFIT: &[(&str, &str)] = &[
     ("never in sync", "unfit: never in sync"),
     ("has received nothing", "unfit: nothing received"),
     ("empty", "unfit: empty"),
-    ("cut off", "unfit: cut off too long"),
+    ("out of sync", "unfit: cut off too long"),
 ];
 
 /// Reasons against a committed candidate, likewise.

@@ -129,7 +129,7 @@ fn dry_runs_know_that_the_primary_may_not_hand_over() {
 fn an_orderly_reboot_of_the_primary_leaves_no_report() {
     let Some(lab) = Lab::open() else { return };
     let mut cluster = Cluster::start(&lab, 1);
-    let mut group = Group::start_with(&lab, "orders", 1, &["save 3600 1"]);
+    let mut group = Group::start_with(&lab, "orders", 1, &["save 3600 1", "appendonly no"]);
     cluster.monitor(&group, 30_000);
     must(
         &cluster.nodes[0],
@@ -152,7 +152,7 @@ fn an_emptied_redis_6_whose_keys_had_ttls_is_reported() {
         return;
     };
     let node = Node::alone(&lab);
-    let mut primary = Redis::start_program(&lab, &program, &["save 3600 1"]);
+    let mut primary = Redis::start_program(&lab, &program, &["save 3600 1", "appendonly no"]);
     let _replica = replica_of(&lab, &primary, "");
     assert!(primary.call(&["SET", "cart", "1", "EX", "86400"]).is_ok());
     must(&node, &["group", "add", "orders", &primary.address().to_string()]);
